@@ -160,7 +160,6 @@ impl<'a> Backfill<'a> {
             opened_at: now,
             forwards_transactions: false,
             warnings: RefCell::default(),
-            uncopied_offsets: RefCell::default(),
         };
         let settings = context.mirror_settings(&[config::standby::TRANSACTIONAL_IDS]).await?;
         context.forwards_transactions = !config::standby::transactional_ids(&settings).is_empty();

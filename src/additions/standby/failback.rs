@@ -26,6 +26,7 @@ mod compaction;
 mod losses;
 mod plan;
 mod run;
+mod settlement;
 mod staging_lease;
 mod start;
 

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use config::schema::split_list;
 use operations::request::TopicSelector;
 use standby::failback;
-use standby::failback::choices::Choices;
 use standby::failback::options::{FailbackOptions, Goal};
 use standby::failback::phases::Phase;
 
@@ -62,11 +61,6 @@ pub struct Arguments {
     /// End early, when the records so far are copied. Applications keep running on the standby
     #[arg(long, value_name = "STATE", help_heading = arguments::COPY)]
     until: Option<Until>,
-    /// Whose state counts if the clusters differ in deleted records, keys, deleted groups,
-    /// settings, ACLs or quotas: standby changes Kafka, and kafka leaves it as it is. A list such
-    /// as standby,records=kafka chooses by subject; --yes alone does not choose
-    #[arg(long, value_name = "CHOICE", help_heading = arguments::CONFLICTS)]
-    differences: Option<Choices>,
     #[command(flatten)]
     common: CommonArguments,
 }
@@ -84,20 +78,18 @@ struct PhaseLine {
 
 /// Runs the command.
 pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
-    let Arguments { topics, leave_behind, take_along, until, differences, common } = arguments;
+    let Arguments { topics, leave_behind, take_along, until, common } = arguments;
     let own = [
         ("--topics", topics.clone()),
         ("--leave-behind", leave_behind.clone()),
         ("--take-along", take_along.clone()),
         ("--until", until.and_then(word)),
-        ("--differences", differences.as_ref().map(Choices::to_string)),
     ];
     let complete = |options| FailbackOptions {
         goal: until.map_or(Goal::Mirroring, |Until::Copied| Goal::Copied),
         topics: topics.as_deref().map(TopicSelector::parse),
         left_behind: split_list(leave_behind.as_deref().unwrap_or_default()),
         taken_along: split_list(take_along.as_deref().unwrap_or_default()),
-        differences: differences.clone().unwrap_or_default(),
         ..options
     };
     converse(machine, common, &common.repetition("failback", &own), complete).await

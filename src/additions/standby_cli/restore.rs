@@ -16,8 +16,8 @@ Examples:
   heliograph standby restore --dry-run
 
 First stop the producers and consumers of these topics. The command deletes none
-of your records on Kafka. After a failover, use `heliograph standby failback`
-instead.
+of your records on Kafka unless you choose so. After a failover, use
+`heliograph standby failback` instead.
 
 See `heliograph guide restore`.
 
@@ -28,6 +28,8 @@ Exit codes:
 
 const OFFSETS_HELP: &str = "If a group's offset on Kafka is lower than the standby's copy, keep \
     Kafka's or restore the standby's [default: standby]";
+const DIFFERENCES_HELP: &str = "If Kafka has keys that were deleted, or lacks keys: standby gives \
+    them the standby's values, and kafka leaves them as they are";
 const FORCE_HELP: &str = "Continue even though lost records would follow newer ones, or only the \
     standby checks ACLs";
 const TIMEOUT_HELP: &str = "Give up if the consumers of these topics take longer than this to \
@@ -37,6 +39,7 @@ const TIMEOUT_HELP: &str = "Give up if the consumers of these topics take longer
 #[derive(clap::Args)]
 #[command(after_help = HELP)]
 #[command(mut_arg("offsets", |arg| arg.help(OFFSETS_HELP)))]
+#[command(mut_arg("differences", |arg| arg.help(DIFFERENCES_HELP)))]
 #[command(mut_arg("force", |arg| arg.help(FORCE_HELP)))]
 #[command(mut_arg("timeout", |arg| arg.help(TIMEOUT_HELP)))]
 #[command(mut_arg("json_phases", |arg| arg.help("Print a line of JSON when a phase begins")))]

@@ -381,7 +381,7 @@ def test_group_with_members_is_not_moved_and_holds_back_the_drain(trip, standby,
 
 @pytest.mark.long
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
-def test_group_moves_while_its_member_on_kafka_reads_another_topic(trip, standby, unique, protocol):
+def test_group_moves_while_its_member_on_kafka_reads_elsewhere(trip, standby, unique, protocol):
     trip.fail_over()
     trip.write(standby, 5)
     trip.place_groups([13])

@@ -185,7 +185,7 @@ def test_records_that_were_read_and_then_deleted_locally_are_not_read_again(trip
     trip.write(standby, 5)
     readers.move(standby, 14)
     delete_records(standby, trip.topic, 14)
-    trip.complete()
+    trip.complete("--differences", "records=kafka")
     readers.assert_unread_on_kafka(trip.remembered)
 
 
@@ -200,7 +200,7 @@ def test_group_gets_backfilled_records_that_were_deleted_locally_since(trip, sta
     trip.push("--export", trip.file)
     trip.place_groups([14])
     delete_records(standby, trip.topic, deleted_below)
-    trip.complete()
+    trip.complete("--differences", "records=kafka")
     offset = trip.position(*trip.groups).offset
     assert [record.key for record in trip.read(trip.kafka)[offset:]] == [
         record.key for record in unread]
@@ -259,7 +259,7 @@ def test_mapping_lets_no_stored_position_skip_a_record_where_offsets_differ(
     options = ["--shift-offsets"] if difference == "no-fillers" else ["--export", trip.file]
     first = trip.push(*options)
     assert "OFFSET-ON-STANDBY" in (standby.directory / first["reportFile"]).read_text()
-    report = trip.complete(*options)
+    report = trip.complete(*options, "--differences", "records=kafka")
     assert report["offsetMapping"] == first["offsetMapping"]
     assert not report["partitions"][0]["offsetsEqual"]
     (end,) = trip.remembered_ends

@@ -376,7 +376,7 @@ def test_failback_that_may_not_see_the_group_coordinators_needs_the_literal_waiv
     exclude_from_check(standby, "_.*")
     assert "mirror.check.exclude" in run(f"failback --yes {PROMPTLY}", 1)["text"]
     exclude_from_check(standby, "__consumer_offsets")
-    run(f"failback --yes {PROMPTLY}")
+    run(f"failback --yes {PROMPTLY} --differences acls=kafka")
     assert len(read(kafka, "orders", 1)) == 7
 
 

@@ -448,7 +448,10 @@ def test_failback_asks_about_changed_acls_and_quotas_and_lists_new_users(tmp_pat
         assert "Only the standby has the ACL ALLOW User:new READ on TOPIC wages." in output
         assert "Only Kafka has the ACL ALLOW User:old READ on TOPIC wages." in output
         assert "producer_byte_rate=1000" in output
-        operator.run("failback", "--yes", "--differences", "standby")
+        taking = "failback", "--yes", "--differences", "standby"
+        assert "removes no ACL" in operator.run(*taking, code=REFUSED)
+        administer(kafka, f"kafka-acls --remove {reading} User:old")
+        operator.run(*taking)
         acls = tool(kafka, "kafka-acls", "--list", "--command-config", files[kafka])
         assert "User:new" in acls and "User:old" not in acls
 

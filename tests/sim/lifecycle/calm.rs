@@ -254,8 +254,10 @@ async fn answer(runner: &mut Runner<'_>, line: &str) -> bool {
         let Some(step) = advice(result).find(|step| !is_repetition(step)) else { break };
         runner.take(&step, true).await;
     }
-    let differences = if line.contains("failback") { "--differences standby" } else { "" };
-    follow(runner, B, &format!("{line} {ANSWERS} {differences}")).await
+    // A failback leaves some differences to the operator, such as an ACL to remove.
+    let answered = format!("{line} {ANSWERS} --differences");
+    follow(runner, B, &format!("{answered} standby")).await
+        || follow(runner, B, &format!("{answered} kafka")).await
 }
 
 /// Runs a command that the manual prescribes, and says whether it has succeeded.

@@ -65,7 +65,7 @@ impl CommandLine {
     /// Whose state a failback is told to keep, if the clusters differ in this subject.
     pub fn choice(&self, subject: ChangeSubject) -> Option<BackfillCluster> {
         let choices: Choices = self.value("--differences")?.parse().ok()?;
-        choices.get(subject).filter(|_| self.does(&["failback"]))
+        choices.get(subject).filter(|_| self.does(&["failback", "restore"]))
     }
 
     pub fn selects(&self, topic: Topic) -> bool {

@@ -49,7 +49,8 @@ fn move_clock(site: &Site, millis: i64) {
 #[test]
 fn each_subject_needs_a_choice_and_only_the_chosen_ones_change_on_kafka() {
     desk::run(Setup::Plain, async |desk| {
-        let (kafka, standby) = (&desk.pair.source, &desk.pair.standby);
+        let kafka = &desk.pair.source;
+        let standby = &desk.pair.standby;
         fail_over(desk).await;
         write(standby, TOPIC, 102).await;
         standby.delete_records(0, 1).await;
@@ -111,7 +112,8 @@ fn setting_that_changes_while_the_applications_stop_needs_a_choice_too() {
 fn work_on_both_clusters_is_found_with_any_clock_and_an_earlier_commit_is_not() {
     for (lead_ms, is_after_failover) in [(-60_000, true), (60_000, false)] {
         desk::run(Setup::Plain, async |desk| {
-            let (kafka, standby) = (&desk.pair.source, &desk.pair.standby);
+            let kafka = &desk.pair.source;
+            let standby = &desk.pair.standby;
             let id = TopicPartition::new(TOPIC, 0);
             kafka.write(&id, BatchBuilder::new(), &[101, 102]).await.unwrap();
             move_clock(kafka, lead_ms);

@@ -1,7 +1,7 @@
 //! The context of every step of a backfill: its options, and the clients of both clusters.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use client::admin::configs::{MIRROR, SettingsResource};
 use client::admin::group::GroupClient;
@@ -19,7 +19,6 @@ use super::checkpoint::store::CheckpointStore;
 use super::error::{Error, Result};
 use super::event::Events;
 use super::groups::BackfillGroup;
-use super::groups::conflicts::ReadingGroup;
 use super::offsets::{LogOffset, SourceOffsets, StandbyOffsets};
 use super::options::BackfillOptions;
 use super::report::Warnings;
@@ -41,8 +40,6 @@ pub struct BackfillContext<'a> {
     pub forwards_transactions: bool,
     /// The warnings that the steps have collected for the report.
     pub warnings: RefCell<Warnings>,
-    /// The source's offsets that the standby is known never to have had.
-    pub uncopied_offsets: RefCell<BTreeSet<ReadingGroup>>,
 }
 
 impl BackfillContext<'_> {

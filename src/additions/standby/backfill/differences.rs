@@ -8,13 +8,12 @@ mod keys;
 
 use std::fmt;
 
-use client::admin::Admin;
-use protocol::ids::TopicPartition;
-
+pub use self::deleted_offsets::DeletedOffsets;
 pub use self::deleted_records::DeletedRecords;
 pub use self::keys::DifferingKeys;
+pub(super) use self::keys::is_key_repair;
 use super::context::BackfillContext;
-use super::error::{Error, Result};
+use super::error::Result;
 use super::topics::partition::PartitionPair;
 
 /// Something in which the two clusters can differ for their clients.
@@ -59,11 +58,7 @@ impl fmt::Display for ChangeSubject {
 pub enum LogDifference {
     Records(DeletedRecords),
     Keys(DifferingKeys),
-    /// Only the source has the group's offsets here, and the standby may have deleted its own.
-    Offsets {
-        group: String,
-        partitions: Vec<TopicPartition>,
-    },
+    Offsets(DeletedOffsets),
 }
 
 impl LogDifference {
@@ -71,22 +66,16 @@ impl LogDifference {
         match self {
             LogDifference::Records(_) => ChangeSubject::Records,
             LogDifference::Keys(_) => ChangeSubject::Keys,
-            LogDifference::Offsets { .. } => ChangeSubject::Groups,
+            LogDifference::Offsets(_) => ChangeSubject::Groups,
         }
     }
 
-    /// Makes the source like the standby. For keys, no backfill may be under way, because it
-    /// would take their records for those of another writer.
-    pub(crate) async fn take_to_source(&self, standby: &Admin, source: &Admin) -> Result<()> {
+    /// Whether the source can be made like the standby without harm to what only it has had.
+    pub fn can_be_taken(&self) -> bool {
         match self {
-            LogDifference::Records(records) => {
-                Box::pin(records.delete(source)).await.map_err(Error::at_source)
-            }
-            LogDifference::Keys(keys) => Box::pin(keys.write(standby, source)).await,
-            LogDifference::Offsets { group, partitions } => {
-                let deletion = deleted_offsets::delete(source, group, partitions);
-                Box::pin(deletion).await.map_err(Error::at_source)
-            }
+            LogDifference::Records(records) => records.is_deletable && !records.includes_uncopied,
+            LogDifference::Keys(keys) => keys.are_writable,
+            LogDifference::Offsets(offsets) => offsets.is_certain,
         }
     }
 }

@@ -121,6 +121,8 @@ pub struct Warnings {
     pub are_transactions_hidden: bool,
     /// The hanging transactions that the run has aborted.
     pub aborted_transactions: Vec<OpenTransaction>,
+    /// The groups and partitions for which the standby is known never to have had an offset.
+    pub uncopied_offsets: BTreeSet<(String, TopicPartition)>,
 }
 
 /// Where a partition stands after the run.

@@ -60,6 +60,10 @@ codes! {
         RestoreSkippedCommits { topics: Vec<String> } = "restore-skipped-commits",
         /// These groups still have members at the source, which would process records again.
         ConsumersAtSource { groups: Vec<String> } = "consumers-at-source",
+        /// The source may have groups that the login may not describe.
+        GroupsHiddenAtSource = "groups-hidden-at-source",
+        /// The source has listed these groups, but not reported their offsets.
+        GroupsUnreadable { groups: Vec<String> } = "groups-unreadable",
         /// Groups have worked on both clusters. The fields say what each cluster's offsets cost.
         GroupsWorkedOnBoth { kafka: List<FailbackDetail>, standby: List<FailbackDetail> }
             = "groups-worked-on-both",

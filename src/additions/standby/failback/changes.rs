@@ -1,12 +1,12 @@
 //! The one list of what differs for clients after a failback, besides the records and offsets that
-//! it copies. Neither cluster records who has changed what, so `choices.rs` asks the operator.
+//! it copies. Neither cluster records who has changed what, so `settlement.rs` asks the user.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use client::Result;
 use client::admin::Admin;
-use client::admin::acls::{ANY, Acl};
+use client::admin::acls::{ANY, Acl, DENY};
 use client::admin::configs::{MIRROR, Setting, SettingsResource};
 use client::admin::quotas::{Entity, Quotas};
 use config::schema::split_list;
@@ -21,8 +21,14 @@ use crate::settings::{ACL_INCLUDE, PROPERTIES_EXCLUDE};
 
 /// Time limit for a subject that needs no choice, so that it does not hold up a failback for long.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The type of an ACL's resource that is a mirror.
+/// The types of an ACL's resource.
+const TOPIC: i8 = 2;
+const CLUSTER: i8 = 4;
 const CLUSTER_MIRROR: i8 = 8;
+/// The pattern type of an ACL whose name is a prefix.
+const PREFIXED: i8 = 4;
+
+type AllQuotas = BTreeMap<Entity, Quotas>;
 
 /// How the clusters differ.
 #[derive(Debug, Default)]
@@ -32,8 +38,10 @@ pub struct Changes {
     /// The differences in what the mirror leaves out, and those that it is known to end itself.
     pub others: Vec<StandbyDifference>,
     pub not_compared: BTreeMap<ChangeSubject, client::Error>,
-    /// The subjects that need a choice, but in which the source cannot be made like the standby.
-    pub(super) manual: BTreeSet<ChangeSubject>,
+    /// The subjects that were to be compared.
+    pub subjects: Vec<ChangeSubject>,
+    /// Whether the mirror copies ACLs, but the operator's logins may not compare them.
+    pub(super) are_acls_hidden: bool,
 }
 
 /// One way in which the standby differs from the source.
@@ -44,6 +52,10 @@ pub enum StandbyDifference {
     AclOnlyAtSource(Acl),
     /// The standby has these quotas for the entity, and the source has others or none.
     Quotas {
+        entity: Entity,
+        quotas: Quotas,
+    },
+    QuotasOnlyAtSource {
         entity: Entity,
         quotas: Quotas,
     },
@@ -62,8 +74,10 @@ pub(super) struct Clusters<'a> {
     pub standby: Admin,
     pub source: &'a Admin,
     pub mirror: &'a str,
-    /// The topics whose settings are compared.
+    /// The topics that return to the source.
     pub topics: Vec<String>,
+    /// Those of them that get the standby's settings anyway.
+    pub lost_topics: &'a [String],
     /// What the plan for a source that has lost data deals with.
     pub access: Option<&'a MissingAccess>,
 }
@@ -81,13 +95,11 @@ impl Changes {
         let comparisons = subjects.iter().map(|subject| clusters.compare(*subject, mirror));
         let results = futures_util::future::join_all(comparisons).await;
 
-        let mut changes = Changes::default();
-        for difference in logs {
-            if matches!(&difference, LogDifference::Records(records) if !records.is_deletable) {
-                changes.manual.insert(ChangeSubject::Records);
-            }
-            changes.to_choose.push(StandbyDifference::Log(difference));
-        }
+        let mut changes = Changes {
+            to_choose: logs.into_iter().map(StandbyDifference::Log).collect(),
+            subjects: subjects.to_vec(),
+            ..Changes::default()
+        };
         for (&subject, result) in subjects.iter().zip(results) {
             match result {
                 Ok(found) => changes.add(found, clusters.access),
@@ -96,18 +108,10 @@ impl Changes {
                 }
                 Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
                     changes.not_compared.insert(subject, error);
-                    changes.manual.insert(subject);
+                    changes.are_acls_hidden |= subject == ChangeSubject::Acls;
                 }
                 Err(error) => return Err(error),
             }
-        }
-
-        // Only the brokers know which of the source's ACLs a filter has never selected.
-        let is_removal = |difference: &StandbyDifference| {
-            matches!(difference, StandbyDifference::AclOnlyAtSource(_))
-        };
-        if list(mirror, ACL_INCLUDE) != ["*"] && changes.to_choose.iter().any(is_removal) {
-            changes.manual.insert(ChangeSubject::Acls);
         }
         Ok(changes)
     }
@@ -136,18 +140,34 @@ impl StandbyDifference {
             StandbyDifference::AclOnlyOnStandby(_) | StandbyDifference::AclOnlyAtSource(_) => {
                 ChangeSubject::Acls
             }
-            StandbyDifference::Quotas { .. } => ChangeSubject::Quotas,
+            StandbyDifference::Quotas { .. } | StandbyDifference::QuotasOnlyAtSource { .. } => {
+                ChangeSubject::Quotas
+            }
             StandbyDifference::Setting { .. } => ChangeSubject::Settings,
             StandbyDifference::Log(difference) => difference.subject(),
+        }
+    }
+
+    /// Whether a run may end it by changing the source. Nothing shows whether an ACL or a quota
+    /// that only the source has was ever copied, and the mirror or the run may depend on it.
+    pub fn can_be_taken(&self) -> bool {
+        match self {
+            StandbyDifference::AclOnlyOnStandby(_)
+            | StandbyDifference::Quotas { .. }
+            | StandbyDifference::Setting { .. } => true,
+            StandbyDifference::UserOnlyOnStandby(_)
+            | StandbyDifference::AclOnlyAtSource(_)
+            | StandbyDifference::QuotasOnlyAtSource { .. } => false,
+            StandbyDifference::Log(difference) => difference.can_be_taken(),
         }
     }
 
     /// Whether the plan for a source that has lost data deals with this difference.
     fn is_covered_by(&self, access: &MissingAccess) -> bool {
         match self {
-            StandbyDifference::UserOnlyOnStandby(_) | StandbyDifference::AclOnlyAtSource(_) => {
-                true
-            }
+            StandbyDifference::UserOnlyOnStandby(_)
+            | StandbyDifference::AclOnlyAtSource(_)
+            | StandbyDifference::QuotasOnlyAtSource { .. } => true,
             StandbyDifference::AclOnlyOnStandby(acl) => access.acls.missing.contains(acl),
             StandbyDifference::Quotas { entity, quotas } => {
                 access.quotas.get(entity) == Some(quotas)
@@ -191,42 +211,30 @@ impl Clusters<'_> {
             Some(self.standby.copied_acls(self.mirror).await?)
         };
         let own_principal = source.client().username().map(|name| format!("User:{name}"));
-        Ok(acl_changes(&on_standby, &at_source, copied.as_ref(), own_principal.as_deref()))
+        let own_principal = own_principal.as_deref();
+        Ok(acl_changes(&on_standby, &at_source, copied.as_ref(), own_principal, &self.topics))
     }
 
-    /// A copied quota is still the one that the source had, so only the source has changed it.
     async fn quotas(&self, source: &Admin, mirror: &Properties) -> Result<Changes> {
+        let selected = PatternSet::new(&list(mirror, QUOTAS_INCLUDE))?;
         let on_standby = self.standby.quotas(Vec::new()).await?;
-        if on_standby.is_empty() {
+        if on_standby.is_empty() && selected.is_empty() {
             return Ok(Changes::default());
         }
-        let at_source = source.quotas(Vec::new()).await?;
+        let at_source = match source.quotas(Vec::new()).await {
+            Err(error) if error.is_unsupported() => BTreeMap::new(),
+            quotas => quotas?,
+        };
         let copied = self.standby.copied_quotas(self.mirror).await?;
-        let selected = PatternSet::new(&list(mirror, QUOTAS_INCLUDE))?;
-
-        let mut changes = Changes::default();
-        for (entity, all) in on_standby {
-            let differs = |quotas: &BTreeMap<Entity, Quotas>, key: &str, value: &f64| {
-                quotas.get(&entity).and_then(|quotas| quotas.get(key)) != Some(value)
-            };
-            let is_selected = !selected.is_empty()
-                && entity.values().flatten().all(|name| selected.matches(name));
-            let changed = all.into_iter().filter(|(key, value)| differs(&at_source, key, value));
-            let (own, others): (Quotas, Quotas) =
-                changed.partition(|(key, value)| is_selected && differs(&copied, key, value));
-            for (list, quotas) in [(&mut changes.to_choose, own), (&mut changes.others, others)] {
-                if !quotas.is_empty() {
-                    list.push(StandbyDifference::Quotas { entity: entity.clone(), quotas });
-                }
-            }
-        }
-        Ok(changes)
+        Ok(quota_changes(&on_standby, &at_source, &copied, &selected))
     }
 
     async fn settings(&self, mirror: &Properties) -> Result<Changes> {
-        let source_topics = self.source.topic_settings(&self.topics).await?;
+        let mut topics = self.topics.clone();
+        topics.retain(|topic| !self.lost_topics.contains(topic));
+        let source_topics = self.source.topic_settings(&topics).await?;
         let mut changes = Vec::new();
-        for (topic, on_standby) in self.standby.topic_settings(&self.topics).await? {
+        for (topic, on_standby) in self.standby.topic_settings(&topics).await? {
             let Some(at_source) = source_topics.get(&topic) else { continue };
             changes.extend(setting_changes(&topic, on_standby, at_source));
         }
@@ -277,6 +285,7 @@ fn acl_changes(
     at_source: &BTreeSet<Acl>,
     copied: Option<&BTreeSet<Acl>>,
     own_principal: Option<&str>,
+    topics: &[String],
 ) -> Changes {
     let is_listed = |acl: &Acl| {
         Some(acl.principal.as_str()) != own_principal && acl.resource_type != CLUSTER_MIRROR
@@ -286,15 +295,68 @@ fn acl_changes(
     let Some(copied) = copied else { return Changes::of(added, |_| false) };
     let removed = (at_source - on_standby).into_iter().filter(is_listed);
 
-    // Whoever has permissions on a mirror operates the standby, and needs its ACLs only there.
     let on_mirrors = on_standby.iter().filter(|acl| acl.resource_type == CLUSTER_MIRROR);
     let mut operators: BTreeSet<_> = on_mirrors.map(|acl| acl.principal.as_str()).collect();
     operators.remove("User:*");
+    // Nothing shows whether the standby had an ACL before the failover. These are the kinds that
+    // its administrators and tools need, and that must not spread to the source.
+    let is_owned = |acl: &Acl| {
+        let is_broad = acl.name == "*" || operators.contains(acl.principal.as_str());
+        acl.resource_type == CLUSTER || (is_broad && acl.permission != DENY)
+    };
+    let concerns_run = |acl: &Acl| {
+        let matches = |topic: &String| {
+            *topic == acl.name || (acl.pattern_type == PREFIXED && topic.starts_with(&acl.name))
+        };
+        acl.resource_type != TOPIC || acl.name == "*" || topics.iter().any(matches)
+    };
+
     Changes::of(added.chain(removed.map(StandbyDifference::AclOnlyAtSource)), |difference| {
-        // The source has revoked a copied ACL that it lacks, and the mirror will follow.
-        !matches!(difference, StandbyDifference::AclOnlyOnStandby(acl)
-            if copied.contains(acl) || operators.contains(acl.principal.as_str()))
+        if let StandbyDifference::AclOnlyOnStandby(acl) = difference {
+            // The source has revoked a copied ACL that it lacks, and the mirror will follow.
+            return concerns_run(acl) && !is_owned(acl) && !copied.contains(acl);
+        }
+        matches!(difference, StandbyDifference::AclOnlyAtSource(acl) if concerns_run(acl))
     })
+}
+
+/// A quota that only the standby has is its own. One that is still a copy has changed only at the
+/// source.
+fn quota_changes(
+    on_standby: &AllQuotas,
+    at_source: &AllQuotas,
+    copied: &AllQuotas,
+    selected: &PatternSet,
+) -> Changes {
+    let is_selected = |entity: &Entity| {
+        !selected.is_empty() && entity.values().flatten().all(|name| selected.matches(name))
+    };
+    let mut changes = Changes::default();
+    for (entity, all) in on_standby {
+        let value = |quotas: &AllQuotas, key: &String| quotas.get(entity)?.get(key).copied();
+        let mut changed = all.clone();
+        changed.retain(|key, ours| value(at_source, key) != Some(*ours));
+        let (own, others): (Quotas, Quotas) = changed.into_iter().partition(|(key, ours)| {
+            is_selected(entity)
+                && value(at_source, key).is_some()
+                && value(copied, key) != Some(*ours)
+        });
+        for (list, quotas) in [(&mut changes.to_choose, own), (&mut changes.others, others)] {
+            if !quotas.is_empty() {
+                list.push(StandbyDifference::Quotas { entity: entity.clone(), quotas });
+            }
+        }
+    }
+
+    for (entity, all) in at_source.iter().filter(|(entity, _)| is_selected(entity)) {
+        let mut quotas = all.clone();
+        quotas.retain(|key, _| on_standby.get(entity).is_none_or(|ours| !ours.contains_key(key)));
+        if !quotas.is_empty() {
+            let entity = entity.clone();
+            changes.to_choose.push(StandbyDifference::QuotasOnlyAtSource { entity, quotas });
+        }
+    }
+    changes
 }
 
 /// Whether two values of a setting mean the same, although brokers may spell them differently.
@@ -340,22 +402,61 @@ mod tests {
     use super::*;
 
     #[test]
-    fn acl_needs_a_choice_only_if_it_may_have_changed_on_the_standby() {
-        let acl = |principal: &str| Acl { principal: principal.to_owned(), ..Acl::default() };
-        let mut on_standby = BTreeSet::from(["both", "new", "operator", "revoked"].map(acl));
-        on_standby.insert(Acl { resource_type: CLUSTER_MIRROR, ..acl("operator") });
-        let at_source = BTreeSet::from(["both", "old", "own"].map(acl));
-        let copied = BTreeSet::from(["both", "revoked"].map(acl));
-        let ours = |principal| StandbyDifference::AclOnlyOnStandby(acl(principal));
+    fn acl_needs_a_choice_only_if_it_may_have_changed_for_the_clients_of_the_topics() {
+        let acl = |principal: &str, topic: &str| Acl {
+            resource_type: TOPIC,
+            name: topic.to_owned(),
+            principal: principal.to_owned(),
+            ..Acl::default()
+        };
+        let asked = [acl("new", "t"), Acl { permission: DENY, ..acl("operator", "*") }];
+        let listed = [
+            acl("monitor", "*"),
+            acl("operator", "t"),
+            acl("revoked", "t"),
+            acl("new", "local"),
+            Acl { resource_type: CLUSTER, ..acl("broker", "kafka-cluster") },
+        ];
+        let on_mirror = Acl { resource_type: CLUSTER_MIRROR, ..acl("operator", "main") };
+        let on_standby: BTreeSet<_> = [&asked[..], &listed[..], &[on_mirror, acl("both", "t")]]
+            .concat()
+            .into_iter()
+            .collect();
+        let at_source = BTreeSet::from(["both", "old", "own"].map(|name| acl(name, "t")));
+        let copied = BTreeSet::from(["both", "revoked"].map(|name| acl(name, "t")));
+        let topics = ["t".to_owned()];
 
-        let changes = acl_changes(&on_standby, &at_source, Some(&copied), Some("own"));
-        let removal = StandbyDifference::AclOnlyAtSource(acl("old"));
-        assert_eq!(changes.to_choose, [ours("new"), removal]);
-        assert_eq!(changes.others, ["operator", "revoked"].map(ours));
+        let changes = acl_changes(&on_standby, &at_source, Some(&copied), Some("own"), &topics);
+        let [grant, denial] = asked.map(StandbyDifference::AclOnlyOnStandby);
+        let removal = StandbyDifference::AclOnlyAtSource(acl("old", "t"));
+        assert_eq!(changes.to_choose, [denial, grant, removal]);
+        assert_eq!(changes.others.len(), listed.len());
 
-        let changes = acl_changes(&on_standby, &at_source, None, Some("own"));
+        let changes = acl_changes(&on_standby, &at_source, None, Some("own"), &topics);
         assert!(changes.to_choose.is_empty());
-        assert_eq!(changes.others, ["new", "operator", "revoked"].map(ours));
+    }
+
+    #[test]
+    fn quota_needs_a_choice_if_the_standby_may_have_changed_or_removed_the_sources() {
+        let all = |values: &[(&str, f64)]| {
+            let quotas = values.iter().map(|(key, value)| ((*key).to_owned(), *value));
+            AllQuotas::from([(Entity::new(), quotas.collect())])
+        };
+        let on_standby = all(&[("changed", 2.0), ("outdated", 1.0), ("own", 1.0)]);
+        let at_source = all(&[("changed", 1.0), ("outdated", 2.0), ("removed", 1.0)]);
+        let selected = PatternSet::new(&[".*"]).unwrap();
+        let changes =
+            quota_changes(&on_standby, &at_source, &all(&[("outdated", 1.0)]), &selected);
+
+        let one = |key: &str, value| Quotas::from([(key.to_owned(), value)]);
+        let expected = [
+            StandbyDifference::Quotas { entity: Entity::new(), quotas: one("changed", 2.0) },
+            StandbyDifference::QuotasOnlyAtSource {
+                entity: Entity::new(),
+                quotas: one("removed", 1.0),
+            },
+        ];
+        assert_eq!(changes.to_choose, expected);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use super::access::MissingAccess;
 use super::blocker::Blocker;
 use super::creation::Creation;
 use super::rebinding::Rebinding;
-use crate::backfill::differences::LogDifference;
+use crate::backfill::differences::{ChangeSubject, LogDifference};
 use crate::backfill::{self, BackfillReport};
 
 /// The plan that the operator is asked to confirm.
@@ -44,8 +44,8 @@ pub struct FailbackPlan {
     pub(super) topics_to_freeze: Vec<String>,
     /// Whether a failover has stopped the mirror, so that the run must start it again.
     pub(super) restarts_mirror: bool,
-    /// What differs in the logs and groups; `None` if the run moves no applications, and so leaves
-    /// all differences alone.
-    pub(super) log_differences: Option<Vec<LogDifference>>,
+    /// The subjects in which a difference needs the operator's choice, or changes the source.
+    pub(super) subjects: Vec<ChangeSubject>,
+    pub(super) log_differences: Vec<LogDifference>,
     pub(super) backfill_options: backfill::BackfillOptions,
 }

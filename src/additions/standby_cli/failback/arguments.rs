@@ -21,7 +21,7 @@ const QUIET_PERIOD: &str = "5s";
 pub const TOPICS: &str = "Topics";
 const KAFKA: &str = "Kafka";
 pub const COPY: &str = "The copy";
-pub const CONFLICTS: &str = "If the clusters disagree";
+const CONFLICTS: &str = "If the clusters disagree";
 const WAITING: &str = "Waiting for applications";
 
 #[derive(clap::Args)]
@@ -52,6 +52,12 @@ pub struct CommonArguments {
     #[arg(long, value_name = "CLUSTER")]
     #[arg(help_heading = CONFLICTS)]
     offsets: Option<Offsets>,
+    /// Whose state counts if the clusters differ in deleted records, keys, deleted groups,
+    /// settings, ACLs or quotas: standby changes Kafka, and kafka leaves it as it is. A list such
+    /// as standby,records=kafka chooses by subject; --yes alone does not choose
+    #[arg(long, value_name = "CHOICE")]
+    #[arg(help_heading = CONFLICTS)]
+    differences: Option<Choices>,
     /// Continue even though both clusters have new schemas, only the standby checks ACLs, or a
     /// transaction may reach Kafka twice
     #[arg(long)]
@@ -112,6 +118,7 @@ impl CommonArguments {
             ("--cluster-id", self.cluster_id.clone()),
             ("--acls", self.acls.and_then(word)),
             ("--offsets", self.offsets.and_then(word)),
+            ("--differences", self.differences.as_ref().map(Choices::to_string)),
             ("--rate", self.rate.map(|rate| rate.to_string())),
             (
                 "--quiet-period",
@@ -161,7 +168,7 @@ impl CommonArguments {
                 Offsets::Kafka => BackfillCluster::Source,
                 Offsets::Standby => BackfillCluster::Standby,
             }),
-            differences: Choices::default(),
+            differences: self.differences.clone().unwrap_or_default(),
             is_forced: self.force,
             rate_mb: self.rate,
             drain: Drain {

@@ -12,7 +12,7 @@ use standby::failback::changes::{Changes, StandbyDifference};
 use standby::failback::options::FailbackOptions;
 use tools::acls::binding::summary;
 use tools::configs::quotas;
-use wording::text::{partition_list, some_of};
+use wording::text::some_of;
 
 use crate::dialog::Dialog;
 
@@ -61,7 +61,7 @@ fn show_list(dialog: &Dialog, key: &str, heading: &str, sentences: Vec<String>, 
 
 /// Prints the differences with what happens to them, and what could not be compared.
 pub fn show(dialog: &Dialog, changes: &Changes, options: &FailbackOptions) {
-    let Changes { to_choose, others, not_compared, .. } = changes;
+    let Changes { to_choose, others, not_compared, subjects, .. } = changes;
     let headings = [
         (None, "The clusters differ:"),
         (Some(BackfillCluster::Standby), "Kafka will be made like the standby in these points:"),
@@ -69,7 +69,12 @@ pub fn show(dialog: &Dialog, changes: &Changes, options: &FailbackOptions) {
     ];
     for (choice, heading) in headings {
         let chosen = to_choose.iter();
-        let chosen = chosen.filter(|found| options.differences.get(found.subject()) == choice);
+        let chosen = chosen.filter(|found| {
+            let is_possible = |cluster: &BackfillCluster| {
+                *cluster == BackfillCluster::Source || found.can_be_taken()
+            };
+            options.differences.get(found.subject()).filter(is_possible) == choice
+        });
         show_by_subject(dialog, heading, chosen);
     }
     let heading = "These differences are not taken to Kafka. If your applications depend on them, \
@@ -84,6 +89,7 @@ pub fn show(dialog: &Dialog, changes: &Changes, options: &FailbackOptions) {
                 dialog.say(&format!("The {subject} could not be compared: {error}"));
                 Value::Null
             }
+            None if !subjects.contains(&subject) => Value::Null,
             None => sentences.remove(&subject).unwrap_or_default().into(),
         };
         json.insert(subject.name().to_owned(), list);
@@ -154,6 +160,9 @@ fn sentence(change: &StandbyDifference) -> String {
         StandbyDifference::Quotas { entity, quotas } => {
             format!("{} on the standby.", quotas::line(entity, quotas))
         }
+        StandbyDifference::QuotasOnlyAtSource { entity, quotas } => {
+            format!("{} only on Kafka.", quotas::line(entity, quotas))
+        }
         StandbyDifference::Setting { topic, key, on_standby, at_source } => format!(
             "The topic {topic} has {key}={} on the standby, and {} on Kafka.",
             on_standby.as_deref().unwrap_or_default(),
@@ -166,10 +175,14 @@ fn sentence(change: &StandbyDifference) -> String {
             if records.includes_uncopied { ", and others that were never copied" } else { "" }
         ),
         StandbyDifference::Log(LogDifference::Keys(keys)) => keys_sentence(keys),
-        StandbyDifference::Log(LogDifference::Offsets { group, partitions }) => format!(
-            "Only Kafka has offsets of the group {group} in {}. They may have been deleted on the \
-             standby.",
-            partition_list(partitions)
-        ),
+        StandbyDifference::Log(LogDifference::Offsets(deleted)) => {
+            let offsets = deleted.offsets.iter().map(|(id, offset)| format!("{offset} in {id}"));
+            format!(
+                "The group {} {} on the standby. On Kafka, it is at {}.",
+                deleted.group,
+                if deleted.is_certain { "was deleted" } else { "may have been deleted" },
+                offsets.collect::<Vec<_>>().join(", ")
+            )
+        }
     }
 }

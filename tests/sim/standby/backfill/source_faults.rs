@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::api::{Request, Response};
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
-use standby::codes::FailbackNote;
+use standby::codes::{Blocker, FailbackNote};
 use standby::failback::options::Goal;
 use standby::failback::phases::Phase;
 use tokio::time::sleep;
@@ -13,6 +13,7 @@ use tokio::{join, select};
 
 use super::Story;
 use crate::harness::faults::holds::Message;
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE};
 use crate::harness::mirroring::pair::{self, Pair};
 use crate::harness::mirroring::site::TOPIC;
 use crate::harness::mirroring::workload::settled_records;
@@ -75,7 +76,7 @@ fn unconfirmed_batch_that_the_source_deletes_is_not_doubled_on_the_standby() {
 
 #[test]
 #[ignore = "slow: seconds of processor time"]
-fn unrelated_group_that_cannot_be_read_does_not_fail_the_plan() {
+fn unrelated_group_that_cannot_be_read_refuses_the_plan_unless_that_is_waived() {
     pair::run_with_kafka(1, async |pair| {
         let story = Box::pin(Story::after_planned_failover(pair)).await;
         story.pair.source.commit_for("unrelated", 0, 0).await;
@@ -84,8 +85,17 @@ fn unrelated_group_that_cannot_be_read_does_not_fail_the_plan() {
                 if request.groups.iter().any(|group| group.group_id == "unrelated"))
         };
         let hold = story.command.tool.faults.holds.add(is_unrelated);
-        let plan = Box::pin(story.command.dry_run()).await;
+        let refusal = Box::pin(story.command.run()).await;
         hold.reached().await;
+        let Err(standby::failback::error::Error::Blocked(blockers)) = refusal else {
+            panic!("{refusal:?}");
+        };
+        assert_eq!(blockers, [Blocker::GroupsUnreadable { groups: vec!["unrelated".to_owned()] }]);
+
+        let waiver = "__consumer_offsets";
+        story.pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.check.exclude", waiver).await;
+        let _hold = story.command.tool.faults.holds.add(is_unrelated);
+        let plan = Box::pin(story.command.dry_run()).await;
         assert_eq!(plan.partitions.len(), story.pair.partitions().len());
         let unchecked = FailbackNote::GroupsUnchecked { groups: vec!["unrelated".to_owned()] };
         assert!(plan.notes.contains(&unchecked));

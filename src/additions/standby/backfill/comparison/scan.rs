@@ -11,7 +11,7 @@ use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::{SourceOffset, untyped};
 use crate::backfill::tail::Tail;
 use crate::backfill::topics::partition::PartitionPair;
-use crate::backfill::{losses, padding};
+use crate::backfill::{differences, losses, padding};
 
 /// The result of reading the source's log beyond a checkpoint.
 pub struct SourceScan {
@@ -79,7 +79,10 @@ pub async fn scan_tail(
         }
         let is_padding = padding::is_padding(batch)
             && SourceOffset::from(batch.base_offset) < checkpoint.origin;
+        let is_repair = differences::is_key_repair(batch)
+            && SourceOffset::from(batch.base_offset) >= checkpoint.origin;
         let is_foreign = !is_backfilled
+            && !is_repair
             && !is_padding
             && !partition.spanning.has_committed(batch)
             && !hanging.iter().any(|transaction| transaction.includes(&partition.id, batch));

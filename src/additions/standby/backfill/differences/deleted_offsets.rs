@@ -1,6 +1,6 @@
-//! Finds the offsets that only the source has, and that the standby may have deleted. Most were
-//! just never copied, which the standby's offsets topic can prove: it then has no tombstone for
-//! them, and compaction has removed nothing since the failover.
+//! Finds the offsets that only the source has, and that the standby may have deleted. Its offsets
+//! topic tells: a tombstone since the failover proves a deletion, and a log with neither that
+//! nor holes proves that the offset was just never copied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,78 +20,114 @@ use super::{LogDifference, has_common_history};
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::context::BackfillContext;
 use crate::backfill::error::{Error, Result};
-use crate::backfill::groups::conflicts::{OFFSETS_TOPIC, ReadingGroup, parse_commit_key};
+use crate::backfill::groups::conflicts::{
+    OFFSETS_TOPIC, ReadingGroup, committed_since, parse_commit_key,
+};
 use crate::backfill::groups::search::{
-    PendingOffsets, find_groups, find_groups_at_source, group_patterns,
+    GroupsAtSource, PendingOffsets, find_groups, find_groups_at_source, group_patterns,
 };
 use crate::backfill::rereading::despite_deletions;
+use crate::backfill::rules::choice::CommitTime;
 use crate::backfill::topics::partition::PartitionPair;
+
+/// A group's offsets that only the source has.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DeletedOffsets {
+    pub group: String,
+    pub offsets: BTreeMap<TopicPartition, i64>,
+    /// Whether the standby has deleted them, and the group has not been at the source since.
+    pub is_certain: bool,
+}
+
+/// The offsets that the standby has deleted, and those that it may have.
+#[derive(Debug, Default, PartialEq)]
+struct Deletions {
+    proven: BTreeSet<ReadingGroup>,
+    possible: BTreeSet<ReadingGroup>,
+}
 
 pub(super) async fn find(
     context: &BackfillContext<'_>,
     partitions: &[PartitionPair],
 ) -> Result<Vec<LogDifference>> {
-    let missing = Box::pin(only_at_source(context, partitions)).await?;
+    let at_source = Box::pin(find_groups_at_source(context, partitions)).await?;
+    let missing = Box::pin(only_at_source(context, partitions, &at_source)).await?;
     if missing.is_empty() {
         return Ok(Vec::new());
     }
 
+    let readers: BTreeSet<_> = missing.keys().cloned().collect();
     let failovers = partitions.iter().filter_map(|partition| partition.failover.time_ms);
     let failover_ms = failovers.min().unwrap_or(0);
-    let search = async || find_deletions(&context.standby, &missing, failover_ms).await;
-    let deleted = match despite_deletions(search).await {
-        // The user may not read the topic, so nothing is proven.
+    let search = async || find_deletions(&context.standby, &readers, failover_ms).await;
+    let Deletions { mut proven, possible } = match despite_deletions(search).await {
         Err(Error::Client(error)) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
-            missing.clone()
+            Deletions { proven: BTreeSet::new(), possible: readers.clone() }
         }
-        deleted => deleted?,
+        deletions => deletions?,
     };
-    context.uncopied_offsets.borrow_mut().extend(missing.difference(&deleted).cloned());
-
-    let mut by_group = BTreeMap::<_, Vec<_>>::new();
-    for (group, id) in deleted {
-        by_group.entry(group).or_default().push(id);
+    let suspects = &proven | &possible;
+    if !proven.is_empty() {
+        let recent = Box::pin(committed_since(context, &proven, failover_ms)).await?;
+        proven.retain(|reader| {
+            recent.time_of(reader) == CommitTime::BeforeFailover
+                && !at_source.with_members.contains(&reader.0)
+        });
     }
-    let groups = by_group.into_iter();
-    Ok(groups.map(|(group, partitions)| LogDifference::Offsets { group, partitions }).collect())
+
+    let mut groups = BTreeMap::<String, DeletedOffsets>::new();
+    for (reader, offset) in missing {
+        if !suspects.contains(&reader) {
+            context.warnings.borrow_mut().uncopied_offsets.insert(reader);
+            continue;
+        }
+        let is_certain = proven.contains(&reader);
+        let (group, id) = reader;
+        let new = DeletedOffsets { group: group.clone(), offsets: BTreeMap::new(), is_certain };
+        let deleted = groups.entry(group).or_insert(new);
+        deleted.offsets.insert(id, offset);
+        deleted.is_certain &= is_certain;
+    }
+    Ok(groups.into_values().map(LogDifference::Offsets).collect())
 }
 
-pub(super) async fn delete(
-    source: &Admin,
-    group: &str,
-    partitions: &[TopicPartition],
-) -> client::Result<()> {
-    let partitions = partitions
-        .iter()
-        .map(|id| (id, OffsetDeleteRequestPartition { partition_index: id.partition.0 }));
-    let topics = by_topic(partitions)
-        .map(|(name, partitions)| OffsetDeleteRequestTopic { name, partitions });
-    let request = OffsetDeleteRequest { group_id: group.to_owned(), topics: topics.collect() };
+impl DeletedOffsets {
+    pub(crate) async fn delete(&self, source: &Admin) -> client::Result<()> {
+        let partitions = self.offsets.keys();
+        let partitions = partitions
+            .map(|id| (id, OffsetDeleteRequestPartition { partition_index: id.partition.0 }));
+        let topics = by_topic(partitions)
+            .map(|(name, partitions)| OffsetDeleteRequestTopic { name, partitions });
+        let request =
+            OffsetDeleteRequest { group_id: self.group.clone(), topics: topics.collect() };
 
-    let group = source.group(group);
-    let attempt = || async {
-        let response = group.call(request.clone()).await?;
-        group.check(response.error_code, None)?;
-        let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
-        results.try_for_each(|result| group.check(result.error_code, None))
-    };
-    source.retry(attempt).await
+        let group = source.group(&self.group);
+        let attempt = || async {
+            let response = group.call(request.clone()).await?;
+            group.check(response.error_code, None)?;
+            let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+            results.try_for_each(|result| group.check(result.error_code, None))
+        };
+        source.retry(attempt).await
+    }
 }
 
 /// Leaves out share groups, whose start offsets are not in the offsets topic.
 async fn only_at_source(
     context: &BackfillContext<'_>,
     partitions: &[PartitionPair],
-) -> Result<BTreeSet<ReadingGroup>> {
+    at_source: &GroupsAtSource,
+) -> Result<BTreeMap<ReadingGroup, i64>> {
     let patterns = group_patterns(&context.standby, &context.options.mirror).await?;
     let compared = partitions.iter().filter(|partition| has_common_history(partition));
     let compared: BTreeSet<_> = compared.map(|partition| &partition.id).collect();
 
-    let mut missing = BTreeSet::new();
-    for (group, commits) in Box::pin(find_groups_at_source(context, partitions)).await? {
+    let mut missing = BTreeMap::new();
+    for (group, commits) in &at_source.found {
         if patterns.matches(&group.id) && !group.is_share_group() {
-            let ids = commits.into_keys().filter(|id| compared.contains(id));
-            missing.extend(ids.map(|id| (group.id.clone(), id)));
+            for (id, commit) in commits.iter().filter(|(id, _)| compared.contains(*id)) {
+                missing.insert((group.id.clone(), id.clone()), commit.offset);
+            }
         }
     }
     for group in Box::pin(find_groups(context, partitions, PendingOffsets::Ignore)).await? {
@@ -99,18 +135,18 @@ async fn only_at_source(
             missing.remove(&(group.id.clone(), id));
         }
     }
-    Ok(&missing - &*context.uncopied_offsets.borrow())
+    missing.retain(|reader, _| !context.warnings.borrow().uncopied_offsets.contains(reader));
+    Ok(missing)
 }
 
-/// The `missing` offsets that the standby has deleted, or may have.
 async fn find_deletions(
     standby: &Admin,
     missing: &BTreeSet<ReadingGroup>,
     failover_ms: i64,
-) -> Result<BTreeSet<ReadingGroup>> {
+) -> Result<Deletions> {
     let topic = &match Box::pin(Topic::open(standby.client(), OFFSETS_TOPIC)).await {
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-            return Ok(BTreeSet::new());
+            return Ok(Deletions::default());
         }
         topic => topic?,
     };
@@ -130,7 +166,12 @@ async fn find_deletions(
         }
         Ok(search.finish(offsets.end))
     });
-    Ok(concurrently(searches).await?.into_iter().flatten().collect())
+    let mut all = Deletions::default();
+    for Deletions { proven, possible } in concurrently(searches).await? {
+        all.proven.extend(proven);
+        all.possible.extend(possible);
+    }
+    Ok(all)
 }
 
 /// Looks for the tombstones of some offsets in one partition of the standby's offsets topic.
@@ -153,10 +194,10 @@ impl DeletionSearch {
     fn read(&mut self, batch: &RecordBatch) -> Result<()> {
         for record in batch.records()? {
             let record = record?;
-            self.has_recent_hole |=
-                record.offset.0 > self.next_offset && record.timestamp.0 >= self.failover_ms;
+            let is_recent = record.timestamp.0 >= self.failover_ms;
+            self.has_recent_hole |= is_recent && record.offset.0 > self.next_offset;
             self.next_offset = record.offset.0 + 1;
-            if record.value.is_none() && !batch.header.is_control() {
+            if is_recent && record.value.is_none() && !batch.header.is_control() {
                 let reader = record.key.and_then(|key| parse_commit_key(&key));
                 self.found.extend(reader.filter(|reader| self.wanted.contains(reader)));
             }
@@ -164,8 +205,10 @@ impl DeletionSearch {
         Ok(())
     }
 
-    fn finish(self, end: i64) -> BTreeSet<ReadingGroup> {
-        if self.has_recent_hole || self.next_offset < end { self.wanted } else { self.found }
+    fn finish(self, end: i64) -> Deletions {
+        let has_holes = self.has_recent_hole || self.next_offset < end;
+        let possible = if has_holes { &self.wanted - &self.found } else { BTreeSet::new() };
+        Deletions { proven: self.found, possible }
     }
 }
 
@@ -178,7 +221,7 @@ mod tests {
 
     /// Searches for the group "g" in a log that ends at 3, after a failover at the time 10. A
     /// record is its offset, its time, its group, and whether it is a tombstone.
-    fn may_be_deleted(log: &[(i64, i64, u8, bool)]) -> bool {
+    fn is_deleted(log: &[(i64, i64, u8, bool)]) -> Option<bool> {
         let wanted = BTreeSet::from([("g".to_owned(), TopicPartition::new("t", 0))]);
         let mut search = DeletionSearch::new(wanted, 10);
         for &(offset, time, group, is_tombstone) in log {
@@ -188,14 +231,16 @@ mod tests {
             batch.append(TimestampMs(time), Some(&key), value, &[]);
             search.read(&batch.build_batch()).unwrap();
         }
-        !search.finish(3).is_empty()
+        let Deletions { proven, possible } = search.finish(3);
+        possible.is_empty().then_some(!proven.is_empty())
     }
 
     #[test]
-    fn offset_was_never_copied_only_if_no_tombstone_is_there_or_can_have_expired() {
-        assert!(!may_be_deleted(&[(1, 5, b'h', false), (2, 20, b'h', true)]));
-        assert!(may_be_deleted(&[(1, 5, b'h', false), (2, 20, b'g', true)]));
-        assert!(may_be_deleted(&[(0, 5, b'h', false), (2, 20, b'h', false)]));
-        assert!(may_be_deleted(&[(0, 5, b'h', false), (1, 6, b'h', false)]));
+    fn only_a_recent_tombstone_proves_a_deletion_and_a_recent_hole_proves_nothing() {
+        assert_eq!(is_deleted(&[(1, 5, b'h', false), (2, 20, b'h', true)]), Some(false));
+        assert_eq!(is_deleted(&[(1, 5, b'g', true), (2, 20, b'h', false)]), Some(false));
+        assert_eq!(is_deleted(&[(0, 5, b'h', false), (2, 20, b'g', true)]), Some(true));
+        assert_eq!(is_deleted(&[(0, 5, b'h', false), (2, 20, b'h', false)]), None);
+        assert_eq!(is_deleted(&[(0, 5, b'h', false), (1, 6, b'h', false)]), None);
     }
 }

@@ -7,6 +7,7 @@ use std::slice;
 
 use client::admin::Admin;
 use client::admin::configs::Setting;
+use client::admin::group::commits::{Commits, Committer, GroupCommit};
 use client::admin::offsets::{OffsetSpec, topic_names};
 use client::topic::{Isolation, Topic};
 use protocol::batch::BatchHeader;
@@ -16,6 +17,7 @@ use super::{LogDifference, has_common_history};
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::context::BackfillContext;
 use crate::backfill::error::{Error, Result};
+use crate::backfill::groups::search::{GroupsAtSource, find_groups_at_source};
 use crate::backfill::groups::translate::{ShiftedOffsets, translate};
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::rereading::despite_deletions;
@@ -36,14 +38,38 @@ pub struct DeletedRecords {
     pub end: SourceOffset,
     /// Whether the source may have records below `end` that the standby has never had.
     pub includes_uncopied: bool,
-    /// Whether the source's `cleanup.policy` allows their deletion.
+    /// Whether the source's `cleanup.policy` allows their deletion, and no group with members has
+    /// yet to read them.
     pub is_deletable: bool,
+    /// The source's groups with an offset below `end`.
+    groups_behind: Vec<String>,
 }
 
 impl DeletedRecords {
-    pub(super) async fn delete(&self, source: &Admin) -> client::Result<()> {
-        let topic = Box::pin(Topic::open(source.client(), &self.partition.topic)).await?;
-        topic.delete_below(self.partition.partition.0, self.end.get()).await
+    /// Raises the groups first, because a consumer resets an offset outside the log, by default to
+    /// its end.
+    pub(crate) async fn delete(&self, source: &Admin) -> client::Result<()> {
+        let DeletedRecords { partition, end, groups_behind, .. } = self;
+        let commit = GroupCommit { offset: end.get(), leader_epoch: -1 };
+        let commits = Commits::from([(partition.clone(), commit)]);
+        for id in groups_behind {
+            let group = source.group(id);
+            if group.committed().await?.get(partition).is_some_and(|old| old.offset < end.get()) {
+                Box::pin(group.commit(&Committer::OUTSIDER, &commits)).await?;
+            }
+        }
+        let topic = Box::pin(Topic::open(source.client(), &partition.topic)).await?;
+        topic.delete_below(partition.partition.0, end.get()).await
+    }
+
+    /// A share group's start offset follows the log's start by itself.
+    fn note_groups(&mut self, groups: &GroupsAtSource) {
+        for (group, commits) in groups.found.iter().filter(|(group, _)| !group.is_share_group()) {
+            if commits.get(&self.partition).is_some_and(|old| old.offset < self.end.get()) {
+                self.groups_behind.push(group.id.clone());
+                self.is_deletable &= !groups.with_members.contains(&group.id);
+            }
+        }
     }
 }
 
@@ -70,9 +96,15 @@ pub(super) async fn find(
         let found = despite_deletions(search).await;
         let found = found.map_err(|error| error.in_partition(&partition.id))?;
         let is_deletable = allows_deletion(theirs);
-        Ok(found.map(|found| LogDifference::Records(DeletedRecords { is_deletable, ..found })))
+        Ok(found.map(|found| DeletedRecords { is_deletable, ..found }))
     });
-    Ok(concurrently(searches).await?.into_iter().flatten().collect())
+    let mut found: Vec<_> = concurrently(searches).await?.into_iter().flatten().collect();
+
+    if !found.is_empty() {
+        let groups = Box::pin(find_groups_at_source(context, partitions)).await?;
+        found.iter_mut().for_each(|records| records.note_groups(&groups));
+    }
+    Ok(found.into_iter().map(LogDifference::Records).collect())
 }
 
 /// The standby's log begins at `start`, and its topic has these `settings`.
@@ -111,6 +143,7 @@ async fn compare(
         includes_uncopied: source_start < copy_start
             || (checkpoint.has_exported() && end > common_end),
         is_deletable: true,
+        groups_behind: Vec::new(),
     }))
 }
 

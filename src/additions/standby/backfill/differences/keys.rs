@@ -5,8 +5,10 @@
 //! or has never had it. A key with a record beyond the divergence is no difference: the backfill
 //! copies the standby's, and the source's own stay.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 
 use bytes::Bytes;
 use client::admin::Admin;
@@ -14,10 +16,12 @@ use client::topic::{Isolation, PartitionReader, Topic};
 use operations::verify::keys::{ComparedKeys, DifferingKey};
 use operations::verify::{self, Location};
 use protocol::batch::{BatchBuilder, BatchHeader};
-use protocol::ids::{Offset, TimestampMs, TopicPartition};
+use protocol::ids::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicPartition};
 use protocol::record::Record;
 
 use super::{LogDifference, has_common_history};
+use crate::backfill::Backfill;
+use crate::backfill::checkpoint::PRODUCER_IDS_START;
 use crate::backfill::concurrency::concurrently_up_to;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::StandbyOffset;
@@ -30,6 +34,8 @@ const PARTITIONS_AT_ONCE: usize = 16;
 const ATTEMPTS_MAX: usize = 3;
 /// Well below any limit that a topic is likely to have.
 const BATCH_BYTES: usize = 16 << 10;
+/// Later passes and runs tell these writes from those of applications by their producer ids.
+const PRODUCER_IDS: Range<i64> = PRODUCER_IDS_START / 4..PRODUCER_IDS_START / 4 * 3;
 
 /// The keys of one partition that have other values at the source.
 #[derive(Clone, Debug, PartialEq)]
@@ -37,6 +43,8 @@ pub struct DifferingKeys {
     pub partition: TopicPartition,
     /// For each key, the record that gives it the standby's value, or a tombstone.
     pub records: BTreeMap<Bytes, Record>,
+    /// Whether the source accepts the records, and cannot have deleted their keys unseen.
+    pub are_writable: bool,
     /// Neither log has a later record of these keys below these offsets.
     standby_end: i64,
     source_end: i64,
@@ -44,13 +52,13 @@ pub struct DifferingKeys {
 
 impl DifferingKeys {
     /// Forgets the keys that either cluster has written since they were compared. Each call reads
-    /// only what is new.
+    /// only what is new, up to any open transaction.
     pub(crate) async fn forget_rewritten(
         &mut self,
         standby: &Admin,
         source: &Admin,
     ) -> Result<()> {
-        let DifferingKeys { partition, records, standby_end, source_end } = self;
+        let DifferingKeys { partition, records, standby_end, source_end, .. } = self;
         let index = partition.partition.0;
         for (cluster, read_end) in [(standby, standby_end), (source, source_end)] {
             let topic = Box::pin(Topic::open(cluster.client(), &partition.topic)).await?;
@@ -69,32 +77,62 @@ impl DifferingKeys {
         Ok(())
     }
 
-    /// Appends the records to the source's log.
-    pub(super) async fn write(&self, standby: &Admin, source: &Admin) -> Result<()> {
-        let mut keys = self.clone();
-        Box::pin(keys.forget_rewritten(standby, source)).await?;
-        let topic = Box::pin(Topic::open(source.client(), &self.partition.topic)).await?;
+    /// Appends the records to the source's log. The standby must be read-only, and the keys that
+    /// were rewritten must have been forgotten since the last pass.
+    pub(crate) async fn write(&self, backfill: &Backfill<'_>) -> Result<()> {
+        let mut partitions = backfill.partitions.iter();
+        let Some(partition) = partitions.find(|partition| partition.id == self.partition) else {
+            return Ok(());
+        };
+        // Any record or open transaction beyond the checkpoint could have a newer value.
+        let mut end = partition.checkpoint.source_end.get();
+        check_end(end, partition.source.end(Isolation::Uncommitted).await?.get())?;
+        let unique = backfill.new_producer_ids().await?.fillers - PRODUCER_IDS_START;
+        let producer_id = PRODUCER_IDS.start + unique;
 
-        let mut records = keys.records.into_values().peekable();
+        let mut records = self.records.values().peekable();
+        let mut sequence = 0;
         while records.peek().is_some() {
-            let mut batch = BatchBuilder::new();
+            let mut batch = BatchBuilder::new().producer(
+                ProducerId(producer_id),
+                ProducerEpoch(0),
+                Sequence(sequence),
+            );
+            let base_offset = end;
             let mut bytes = 0;
             while let Some(record) = records.next_if(|_| bytes < BATCH_BYTES) {
                 let Record { timestamp, key, value, headers, .. } = record;
-                bytes += key.iter().chain(&value).map(Bytes::len).sum::<usize>();
-                batch.append(timestamp, key.as_deref(), value.as_deref(), &headers);
+                bytes += key.iter().chain(value).map(Bytes::len).sum::<usize>() + 1;
+                batch.append(*timestamp, key.as_deref(), value.as_deref(), headers);
+                sequence += 1;
+                end += 1;
             }
-            let written = topic.write(self.partition.partition.0, batch.build()).await;
-            written.map_err(Error::WriteRecords)?;
+            let written = partition.topic.source.write(partition.index(), batch.build()).await;
+            check_end(base_offset, written.map_err(Error::WriteRecords)?)?;
         }
         Ok(())
     }
 }
 
+/// Whether a failback has written this batch of the source to give keys the standby's values.
+pub(in crate::backfill) fn is_key_repair(batch: &BatchHeader) -> bool {
+    PRODUCER_IDS.contains(&batch.producer_id.0)
+}
+
+fn check_end(expected: i64, found: i64) -> Result<()> {
+    match found.cmp(&expected) {
+        Ordering::Equal => Ok(()),
+        Ordering::Less => Err(Error::SourceLostRecords),
+        Ordering::Greater => Err(Error::ForeignWriter { records: found.abs_diff(expected) }),
+    }
+}
+
 pub(super) async fn find(partitions: &[PartitionPair]) -> Result<Vec<LogDifference>> {
-    let compacted = partitions
-        .iter()
-        .filter(|partition| partition.topic.is_compacted && has_common_history(partition));
+    let compacted = partitions.iter().filter(|partition| {
+        // A copy that is only behind still has its own repair.
+        let is_only_behind = partition.is_frozen && !partition.source_lost_mirrored_records();
+        partition.topic.is_compacted && has_common_history(partition) && !is_only_behind
+    });
     let comparisons = compacted.map(async |partition| {
         let found = despite_deletions(async || compare_under_one_leader(partition).await).await;
         found.map_err(|error| error.in_partition(&partition.id))
@@ -127,8 +165,8 @@ async fn leaders(partition: &PartitionPair) -> Result<[(i32, i32); 2]> {
 async fn compare(partition: &PartitionPair) -> Result<DifferingKeys> {
     let PartitionPair { id, topic, checkpoint, .. } = partition;
     let index = partition.index();
-    let ours =
-        topic.standby.start(index).await?..topic.standby.end(index, Isolation::Committed).await?;
+    let ours = topic.standby.start(index).await?
+        ..partition.copy_end(partition.standby.end(Isolation::Committed).await?).get();
     let theirs =
         topic.source.start(index).await?..topic.source.end(index, Isolation::Committed).await?;
     let standby_log =
@@ -140,7 +178,10 @@ async fn compare(partition: &PartitionPair) -> Result<DifferingKeys> {
     for (location, log) in
         [(Location::Destination, standby_log()), (Location::Source, source_log())]
     {
-        for_each_record(log.up_to_highest_end(), |batch, mut record| {
+        // A frozen copy does not grow, and its open transactions never end.
+        let is_frozen = partition.is_frozen && location == Location::Destination;
+        let log = if is_frozen { log } else { log.up_to_highest_end() };
+        for_each_record(log, |batch, mut record| {
             if is_on_one_cluster(partition, batch, &record) {
                 record.offset = Offset(i64::MAX);
             }
@@ -166,13 +207,24 @@ async fn compare(partition: &PartitionPair) -> Result<DifferingKeys> {
         record.value = None;
         record.headers.clear();
     }
-    records.extend(Box::pin(read_at(standby_log(), &values)).await?);
+    let values = Box::pin(read_at(standby_log(), &values)).await?;
+    let are_writable = values.values().all(|record| topic.check_acceptable(record).is_ok())
+        && (values.is_empty() || !may_have_deleted_unseen(partition));
+    records.extend(values);
     Ok(DifferingKeys {
         partition: id.clone(),
         records,
+        are_writable,
         standby_end: ours.end,
         source_end: theirs.end,
     })
+}
+
+/// Whether a tombstone that the source got after the failover may have expired.
+fn may_have_deleted_unseen(partition: &PartitionPair) -> bool {
+    let PartitionPair { topic, checkpoint, failover, .. } = partition;
+    checkpoint.origin > checkpoint.start.same_at_source()
+        && failover.time_ms.is_none_or(|time_ms| !topic.has_tombstones_since(time_ms))
 }
 
 /// Whether only one cluster has committed a record that both logs hold. It then counts like a

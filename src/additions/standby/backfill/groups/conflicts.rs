@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::time::Duration;
 
 use client::admin::Admin;
 use client::admin::offsets::OffsetSpec;
@@ -21,52 +22,75 @@ use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::LogOffset;
 use crate::backfill::report::{Cost, OffsetConflict};
 use crate::backfill::rereading::despite_deletions;
-use crate::backfill::rules::choice::OffsetPair;
+use crate::backfill::rules::choice::{CommitTime, OffsetPair};
 use crate::backfill::topics::log::BackfillLog;
 use crate::backfill::topics::partition::PartitionPair;
 
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
+/// The applications may be stopped, and the clocks are not worth a longer wait.
+const CLOCK_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// A group, and a partition that it reads.
 pub type ReadingGroup = (String, TopicPartition);
 
+/// The readers that have committed at the source since some moment.
+pub struct RecentCommits {
+    found: BTreeSet<ReadingGroup>,
+    /// Whether the others are known not to have.
+    is_complete: bool,
+}
+
+impl RecentCommits {
+    /// When the reader has last committed, if that moment is the failover.
+    pub fn time_of(&self, reader: &ReadingGroup) -> CommitTime {
+        if self.found.contains(reader) {
+            CommitTime::SinceFailover
+        } else if self.is_complete {
+            CommitTime::BeforeFailover
+        } else {
+            CommitTime::Unknown
+        }
+    }
+}
+
 /// Finds the `readers` for which the source has stored a commit since the standby's clock showed
 /// `time_ms`. No API of Kafka reports the time of a commit, so this reads the end of its offsets
-/// topic. Returns `None` if the user may not read that topic, or if the source hides it or its
-/// clock.
+/// topic. Finding none proves nothing if the source hides that topic, or its clock.
 pub async fn committed_since(
     context: &BackfillContext<'_>,
     readers: &BTreeSet<ReadingGroup>,
     time_ms: i64,
-) -> Result<Option<BTreeSet<ReadingGroup>>> {
-    let Some(time_ms) = Box::pin(on_source_clock(context, time_ms)).await? else {
-        return Ok(None);
-    };
-    match Box::pin(read_commits(&context.source, readers, time_ms)).await {
+) -> Result<RecentCommits> {
+    let converted = Box::pin(on_source_clock(context, time_ms)).await;
+    let search = read_commits(&context.source, readers, converted.unwrap_or(time_ms));
+    let found = match Box::pin(search).await {
         Err(Error::Client(error)) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
-            Ok(None)
+            None
         }
-        found => found,
-    }
+        found => found?,
+    };
+    let is_complete = converted.is_some() && found.is_some();
+    Ok(RecentCommits { found: found.unwrap_or_default(), is_complete })
 }
 
 /// Converts a time of the standby's clock by its age, so that the two clocks need not agree.
-async fn on_source_clock(context: &BackfillContext<'_>, time_ms: i64) -> Result<Option<i64>> {
+async fn on_source_clock(context: &BackfillContext<'_>, time_ms: i64) -> Option<i64> {
+    let standby = context.standby.with_timeout(CLOCK_TIMEOUT);
+    let source = context.source.with_timeout(CLOCK_TIMEOUT);
     let began = Instant::now();
-    let (on_standby, at_source) = tokio::try_join!(
-        Box::pin(controller_time_ms(&context.standby)),
-        Box::pin(controller_time_ms(&context.source))
-    )?;
-    let error_ms = i64::try_from(began.elapsed().as_millis())? + 1;
+    let (on_standby, at_source) = tokio::join!(
+        Box::pin(controller_time_ms(&standby)),
+        Box::pin(controller_time_ms(&source))
+    );
+    let error_ms = i64::try_from(began.elapsed().as_millis()).ok()? + 1;
 
-    Ok(on_standby.zip(at_source).map(|(on_standby, at_source)| {
-        let lead_ms = at_source.saturating_sub(on_standby);
-        if lead_ms.saturating_abs() <= error_ms {
-            return time_ms;
-        }
-        // A time that is too early can only cause a question.
-        time_ms.saturating_add(lead_ms).saturating_sub(error_ms).max(0)
-    }))
+    let lead_ms = at_source?.saturating_sub(on_standby?);
+    if lead_ms.saturating_abs() <= error_ms {
+        return Some(time_ms);
+    }
+    // A time that is too early can only cause a question.
+    Some(time_ms.saturating_add(lead_ms).saturating_sub(error_ms).max(0))
 }
 
 async fn read_commits(

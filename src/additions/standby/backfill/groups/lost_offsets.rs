@@ -11,10 +11,12 @@ use std::time::Duration;
 
 use client::admin::group::commits::{CommitMetadata, Commits, GroupCommit};
 use client::wait::Wait;
+use net::CoordinatorKind;
 use protocol::error_code::ErrorCode;
 
 use super::search::{
-    PendingOffsets, denied_among, find_groups, find_groups_at_source, reads_other_topics,
+    GroupsAtSource, PendingOffsets, denied_among, find_groups, find_groups_at_source,
+    may_see_all_groups, reads_other_topics,
 };
 use super::{BackfillGroup, source_offset_in};
 use crate::backfill::concurrency::concurrently;
@@ -25,6 +27,7 @@ use crate::backfill::rules::lowering::{lowered, lowered_without_copy};
 use crate::backfill::topics;
 use crate::backfill::topics::partition::PartitionPair;
 use crate::codes::{Blocker, FailbackDetail, FailbackNote, FailbackPermission};
+use crate::settings::waives_coordinator_check;
 
 const POLL_PAUSE: Duration = Duration::from_secs(1);
 
@@ -80,9 +83,10 @@ impl GroupsBeyondEnd {
     ) -> Result<()> {
         let wait = Wait::new(context.options.timeout, POLL_PAUSE);
         loop {
-            let mut plans = Box::pin(plan_without_copies(context, partitions, ours)).await?;
-            if let Some(blocker) = missing_permission(context, &plans).await? {
-                return Err(Error::Refused(vec![blocker]));
+            let (mut plans, blockers) =
+                Box::pin(check_without_copies(context, partitions, ours)).await?;
+            if !blockers.is_empty() {
+                return Err(Error::Refused(blockers));
             }
             for Lowering { group, .. } in &mut plans {
                 group.reads_other_topics_at_source =
@@ -191,24 +195,51 @@ async fn plan_lowering(
     Ok(plans.filter(|plan| !plan.to.is_empty()).collect())
 }
 
-/// The refusal of a run that may not lower the groups for which `ours` has no offset.
+/// Names the groups that a run would lower although `ours` has no offset for them, and returns the
+/// reasons why it could not.
 pub async fn preview(
     context: &BackfillContext<'_>,
     partitions: &[PartitionPair],
     ours: &[BackfillGroup],
-) -> Result<Option<Blocker>> {
-    let plans = Box::pin(plan_without_copies(context, partitions, ours)).await?;
-    missing_permission(context, &plans).await
+) -> Result<Vec<Blocker>> {
+    let (plans, blockers) = Box::pin(check_without_copies(context, partitions, ours)).await?;
+    let groups: Vec<_> = plans.into_iter().map(|plan| plan.group.id).collect();
+    if !groups.is_empty() {
+        context.warn(FailbackNote::GroupsMovedToEnd { groups });
+    }
+    Ok(blockers)
 }
 
-async fn missing_permission(
+/// Nothing but a group's own offset may show that the source has lost records, so every group must
+/// be known.
+async fn check_without_copies(
     context: &BackfillContext<'_>,
-    plans: &[Lowering],
-) -> Result<Option<Blocker>> {
+    partitions: &[PartitionPair],
+    ours: &[BackfillGroup],
+) -> Result<(Vec<Lowering>, Vec<Blocker>)> {
+    let GroupsAtSource { found, unchecked: groups, .. } =
+        Box::pin(find_groups_at_source(context, partitions)).await?;
+    let mirror = &context.options.mirror;
+    let needs_all = partitions.iter().any(allows_lowering)
+        && !waives_coordinator_check(&context.standby, mirror, CoordinatorKind::Group).await?;
+
+    let mut blockers = Vec::new();
+    if needs_all && !Box::pin(may_see_all_groups(context)).await? {
+        blockers.push(Blocker::GroupsHiddenAtSource);
+    } else if needs_all && !groups.is_empty() {
+        blockers.push(Blocker::GroupsUnreadable { groups });
+    } else if !groups.is_empty() {
+        context.warn(FailbackNote::GroupsUnchecked { groups });
+    }
+
+    let plans = Box::pin(plan_without_copies(context, partitions, ours, found)).await?;
     let groups = plans.iter().map(|plan| plan.group.id.clone()).collect();
     let names = Box::pin(denied_among(context, groups)).await?;
-    let permission = FailbackPermission::CommitOffsets;
-    Ok((!names.is_empty()).then_some(Blocker::MissingPermission { permission, names }))
+    if !names.is_empty() {
+        let permission = FailbackPermission::CommitOffsets;
+        blockers.push(Blocker::MissingPermission { permission, names });
+    }
+    Ok((plans, blockers))
 }
 
 /// Finds the groups that are beyond the end of a log, and for which `ours` has no offset there.
@@ -217,8 +248,8 @@ async fn plan_without_copies(
     context: &BackfillContext<'_>,
     partitions: &[PartitionPair],
     ours: &[BackfillGroup],
+    mut at_source: Vec<(BackfillGroup, Commits)>,
 ) -> Result<Vec<Lowering>> {
-    let mut at_source = Box::pin(find_groups_at_source(context, partitions)).await?;
     for (group, commits) in &mut at_source {
         let known = ours.iter().find(|known| known.id == group.id && !known.is_local());
         commits.retain(|id, _| known.is_none_or(|known| !known.commits.contains_key(id)));
@@ -260,12 +291,6 @@ async fn plan_without_copies(
         context.warn(FailbackNote::GroupsBeyondEnd { groups: left.into_iter().collect() });
     }
     Ok(plans)
-}
-
-/// Whether the source is known to have lost records, behind which offsets have to be lowered.
-pub(super) fn may_have_lost_offsets(partition: &PartitionPair) -> bool {
-    has_offsets_to_lower(partition)
-        || (partition.source_lost_mirrored_records() && allows_lowering(partition))
 }
 
 fn has_offsets_to_lower(partition: &PartitionPair) -> bool {

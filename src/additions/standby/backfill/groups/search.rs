@@ -16,18 +16,18 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::messages::HeartbeatRequest;
 
-use super::{BackfillGroup, Obstacle, lost_offsets};
+use super::{BackfillGroup, Obstacle};
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::context::BackfillContext;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::rules::choice::is_progress;
 use crate::backfill::topics;
 use crate::backfill::topics::partition::PartitionPair;
-use crate::codes::FailbackNote;
 use crate::settings::waives_coordinator_check;
 
 const INCLUDE_KEY: &str = "mirror.groups.include";
 const EXCLUDE_KEY: &str = "mirror.groups.exclude";
+const PROBE_GROUP: &str = "heliograph-failback-probe";
 
 /// How to treat offsets that belong to a transaction which is still open.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -61,27 +61,29 @@ pub async fn find_groups(
         backfilled: partitions.iter().map(|partition| &partition.id).collect(),
         active_at_source: active_at_source.map(|listing| listing.id).collect(),
     };
-    let listings = Box::pin(list_groups(context, &context.standby)).await?;
+    let listings = Box::pin(list_groups(&context.standby, &context.options.mirror)).await?;
     let groups = listings.iter().map(|listing| examine_group(context, listing, &search));
     Ok(concurrently(groups).await?.into_iter().flatten().collect())
 }
 
-/// The source's groups that have offsets in these partitions, each with those offsets. The standby
-/// may not know them. After a loss of records, a group that is overlooked could skip the copied
-/// ones, so every group must be readable. Otherwise this warns of those that are not.
+/// The source's groups, which the standby may not know.
+pub(in crate::backfill) struct GroupsAtSource {
+    /// Those with offsets in the backfilled partitions, each with those offsets.
+    pub found: Vec<(BackfillGroup, Commits)>,
+    /// Those whose offsets could not be read.
+    pub unchecked: Vec<String>,
+    pub with_members: BTreeSet<String>,
+}
+
 pub(in crate::backfill) async fn find_groups_at_source(
     context: &BackfillContext<'_>,
     partitions: &[PartitionPair],
-) -> Result<Vec<(BackfillGroup, Commits)>> {
+) -> Result<GroupsAtSource> {
     let ids: BTreeSet<_> = partitions.iter().map(|partition| &partition.id).collect();
-    let needs_all = partitions.iter().any(lost_offsets::may_have_lost_offsets);
-    let listings = if needs_all {
-        Box::pin(list_groups(context, &context.source)).await
-    } else {
-        context.source.groups().await
-    };
-    let mut listings = listings.map_err(Error::at_source)?;
+    let mut listings = context.source.groups().await.map_err(Error::at_source)?;
     listings.retain(GroupListing::has_offsets);
+    let active = listings.iter().filter(|listing| listing.has_members());
+    let with_members = active.map(|listing| listing.id.clone()).collect();
 
     let unchecked = RefCell::new(BTreeSet::new());
     let reads = listings.into_iter().map(async |GroupListing { id, group_type, .. }| {
@@ -89,8 +91,6 @@ pub(in crate::backfill) async fn find_groups_at_source(
         let mut theirs = match context.group_at_source(&group).committed().await {
             Ok(theirs) => theirs,
             Err(error) if is_absent(&error) => return Ok(None),
-            Err(error) if needs_all => return Err(Error::at_source(error)),
-            // The group may have nothing to do with these topics, so the failback goes on.
             Err(_) => {
                 unchecked.borrow_mut().insert(group.id);
                 return Ok(None);
@@ -100,24 +100,25 @@ pub(in crate::backfill) async fn find_groups_at_source(
         Ok((!theirs.is_empty()).then_some((group, theirs)))
     });
     let found = concurrently(reads).await?.into_iter().flatten().collect();
-
-    let groups: Vec<_> = unchecked.take().into_iter().collect();
-    if !groups.is_empty() {
-        context.warn(FailbackNote::GroupsUnchecked { groups });
-    }
-    Ok(found)
+    Ok(GroupsAtSource { found, unchecked: unchecked.take().into_iter().collect(), with_members })
 }
 
-/// All groups of one cluster. Fails if some may be missing, unless the operator has waived that.
-async fn list_groups(
-    context: &BackfillContext<'_>,
-    cluster: &Admin,
-) -> client::Result<Vec<GroupListing>> {
-    let mirror = &context.options.mirror;
-    if waives_coordinator_check(&context.standby, mirror, CoordinatorKind::Group).await? {
-        cluster.groups().await
+/// Whether the user may describe any group at the source. Kafka lists only those that it may. The
+/// probe names a group that does not exist.
+pub(super) async fn may_see_all_groups(context: &BackfillContext<'_>) -> Result<bool> {
+    match context.source_groups.get(PROBE_GROUP, "").committed().await {
+        Err(error) if error.code() == Some(ErrorCode::GroupAuthorizationFailed) => Ok(false),
+        Err(error) if !is_absent(&error) => Err(Error::at_source(error)),
+        Ok(_) | Err(_) => Ok(true),
+    }
+}
+
+/// The standby's groups. One that is overlooked here would not be moved.
+async fn list_groups(standby: &Admin, mirror: &str) -> client::Result<Vec<GroupListing>> {
+    if waives_coordinator_check(standby, mirror, CoordinatorKind::Group).await? {
+        standby.groups().await
     } else {
-        cluster.all_groups().await
+        standby.all_groups().await
     }
 }
 

@@ -163,10 +163,10 @@ async fn find_work_on_both<'c, 'p: 'c>(
     let starts = Box::pin(context.source_starts(&topics::ids_at_source(partitions))).await?;
     for compared in moved {
         // The start offsets of share groups are not in the offsets topic.
-        let time = match recent.as_ref().filter(|_| !compared.pair.is_share) {
-            None => CommitTime::Unknown,
-            Some(recent) if recent.contains(&compared.reader()) => CommitTime::SinceFailover,
-            Some(_) => CommitTime::BeforeFailover,
+        let time = if compared.pair.is_share {
+            CommitTime::Unknown
+        } else {
+            recent.time_of(&compared.reader())
         };
         let start = starts.get(&compared.partition.id).copied().unwrap_or_default();
         compared.has_worked_on_both = choice::has_worked_on_both(&compared.pair, time, start);

@@ -22,6 +22,7 @@ use crate::backfill::groups::conflicts::{ReadingGroup, committed_since};
 use crate::backfill::groups::search::{PendingOffsets, find_groups};
 use crate::backfill::offsets::{SourceOffset, untyped};
 use crate::backfill::rereading::despite_deletions;
+use crate::backfill::rules::choice::CommitTime;
 use crate::backfill::tail::Tail;
 use crate::backfill::topics::partition::PartitionPair;
 use crate::usage::completed_commits;
@@ -133,7 +134,7 @@ async fn working_producers(
         let readers = in_doubt.iter().map(|&(_, reader)| reader.clone()).collect();
         let recent = Box::pin(committed_since(context, &readers, failover_ms)).await?;
         // If the source hides the times of its commits, the operator has to decide.
-        in_doubt.retain(|&(_, reader)| recent.as_ref().is_none_or(|found| found.contains(reader)));
+        in_doubt.retain(|&(_, reader)| recent.time_of(reader) != CommitTime::BeforeFailover);
         working.extend(in_doubt.into_iter().map(|(producer, _)| producer));
     }
     Ok(working)

@@ -17,9 +17,9 @@ use crate::backfill::padding::delete_returned_padding;
 use crate::backfill::topics::partition::PartitionPair;
 use crate::backfill::{self, Backfill, staging, topics};
 use crate::codes::FailbackDetail;
-use crate::failback::choices;
 use crate::failback::operator::{FailbackEvent, Operator};
 use crate::failback::run::{FailbackRun, RunResult};
+use crate::failback::settlement;
 use crate::requests::staging::StagingSync;
 
 /// Clients are asked to leave once a pass over the partitions takes less time than this.
@@ -68,7 +68,8 @@ impl Copying {
         // The first searches may take long, so they precede the applications' pause.
         let began = Instant::now();
         let plan = &mut self.swap.plan;
-        Box::pin(choices::settle(run, plan, Some(&*backfill), &choices::BEFORE_DRAIN)).await?;
+        Box::pin(settlement::settle(run, plan, Some(&*backfill), &settlement::BEFORE_DRAIN))
+            .await?;
         Box::pin(self.swap.settle_compacted(run, backfill)).await?;
         if began.elapsed() >= SHORT_PASS {
             Box::pin(self.catch_up(run, backfill)).await?;

@@ -13,15 +13,14 @@ use tokio::time::Instant;
 use super::Phase;
 use super::moving_groups::MovingGroups;
 use super::swapping::PendingSwap;
-use crate::backfill::differences::ChangeSubject;
 use crate::backfill::groups::search::{PendingOffsets, find_groups};
 use crate::backfill::groups::{blocked_groups, commits_to_move, positions};
 use crate::backfill::{Backfill, BackfillEvent, Error, Result};
 use crate::codes::{FailbackDetail, FailbackFailure};
+use crate::failback::access;
 use crate::failback::operator::Operator;
 use crate::failback::options::Drain;
 use crate::failback::run::{FailbackRun, RunResult};
-use crate::failback::{access, choices};
 
 /// The pause between two rounds, with and without new records. Each reads all groups' offsets.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -34,7 +33,7 @@ pub(in crate::failback) struct Draining {
 
 impl Draining {
     pub async fn run<O: Operator>(
-        mut self,
+        self,
         run: &FailbackRun<'_, O>,
         backfill: &mut Backfill<'_>,
     ) -> RunResult<O, MovingGroups> {
@@ -45,8 +44,6 @@ impl Draining {
             restored.map_err(access::explain::<O::Error>)?;
         }
         Box::pin(drain(backfill, run.options.drain)).await?;
-        let plan = &mut self.swap.plan;
-        Box::pin(choices::settle(run, plan, Some(&*backfill), &ChangeSubject::CHOOSABLE)).await?;
         Ok(MovingGroups { swap: self.swap })
     }
 }

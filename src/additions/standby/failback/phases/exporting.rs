@@ -54,6 +54,13 @@ impl Exporting {
         backfill: &mut Backfill<'_>,
     ) -> RunResult<O, AfterExport> {
         let confirmed = &self.plan.preview.warnings;
+        // Compaction may destroy the proof during the copy.
+        backfill
+            .context
+            .warnings
+            .get_mut()
+            .uncopied_offsets
+            .clone_from(&confirmed.uncopied_offsets);
         let open_sink = || run.operator.open_sink(BackfillCluster::Source);
         let result = Box::pin(take_over_and_export(backfill, confirmed, &open_sink)).await;
         if result.is_ok() || backfill.records_exported > 0 {

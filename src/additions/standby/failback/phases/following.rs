@@ -19,7 +19,7 @@ use crate::codes::FailbackFailure;
 use crate::failback::error::RunFailure;
 use crate::failback::operator::{FailbackEvent, Operator};
 use crate::failback::run::{FailbackRun, RunResult};
-use crate::failback::{FailbackPlan, choices, start};
+use crate::failback::{FailbackPlan, settlement, start};
 use crate::requests::checkpoints;
 use crate::usage::{self, Usage};
 
@@ -37,7 +37,7 @@ impl Following {
         run: &FailbackRun<'_, O>,
     ) -> RunResult<O, Option<Resuming>> {
         run.enter(Phase::Following);
-        Box::pin(choices::settle(run, &mut self.plan, None, &ChangeSubject::CHOOSABLE)).await?;
+        Box::pin(settlement::settle(run, &mut self.plan, None, &ChangeSubject::CHOOSABLE)).await?;
         let FailbackRun { admin, options, scope, .. } = *run;
         let mirror = &options.mirror;
         let topics = &scope.selected_topics;

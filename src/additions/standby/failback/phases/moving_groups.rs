@@ -3,6 +3,7 @@
 use super::Phase;
 use super::draining::unsettled_partitions;
 use super::swapping::{PendingSwap, Swapping};
+use crate::backfill::differences::ChangeSubject;
 use crate::backfill::groups::moves;
 use crate::backfill::groups::search::PendingOffsets;
 use crate::backfill::padding::delete_returned_padding;
@@ -12,6 +13,7 @@ use crate::backfill::{self, Backfill, Error, losses};
 use crate::codes::FailbackFailure;
 use crate::failback::operator::{FailbackEvent, Operator};
 use crate::failback::run::{FailbackRun, RunResult};
+use crate::failback::settlement;
 
 /// The topics are read-only on the standby, and the source has all their records.
 pub(in crate::failback) struct MovingGroups {
@@ -20,7 +22,7 @@ pub(in crate::failback) struct MovingGroups {
 
 impl MovingGroups {
     pub async fn run<O: Operator>(
-        self,
+        mut self,
         run: &FailbackRun<'_, O>,
         backfill: &mut Backfill<'_>,
     ) -> RunResult<O, Swapping> {
@@ -34,6 +36,10 @@ impl MovingGroups {
         }
         // The report comes before the swap, because no later run could repeat its offsets.
         run.show(FailbackEvent::GroupsMoved(&backfill.report()));
+        // This follows the move, which would take its commits for those of clients.
+        let plan = &mut self.swap.plan;
+        Box::pin(settlement::settle(run, plan, Some(&*backfill), &ChangeSubject::CHOOSABLE))
+            .await?;
         Ok(Swapping { swap: self.swap })
     }
 }

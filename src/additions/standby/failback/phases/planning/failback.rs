@@ -16,8 +16,12 @@ use crate::failback::phases::catching_up::CatchingUp;
 use crate::failback::phases::following::Following;
 use crate::failback::phases::resuming::Resuming;
 use crate::failback::run::{FailbackRun, RunResult};
-use crate::failback::{FailbackPlan, choices, start};
+use crate::failback::{settlement, start};
 use crate::usage::{self, Usage};
+
+/// The plan shows these even if they need no choice, because that reads no log.
+const LISTED: [ChangeSubject; 4] =
+    [ChangeSubject::Settings, ChangeSubject::Acls, ChangeSubject::Quotas, ChangeSubject::Users];
 
 pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, AfterPlanning> {
     let FailbackRun { admin, options, scope, .. } = *run;
@@ -31,15 +35,23 @@ pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, 
         Some(_) => Vec::new(),
         None => Box::pin(start::check_can_start(run, &source.lost_topics)).await?,
     };
-    let subjects = (options.goal == Goal::Mirroring).then(|| options.differences.relevant());
-    let plan = steps::compare(run, source, scope.backfill_options(options), subjects.as_deref());
+    let subjects: &[_] = match options.goal {
+        Goal::Mirroring => &ChangeSubject::CHOOSABLE,
+        Goal::Copied => &[],
+    };
+    let plan = steps::compare(run, source, scope.backfill_options(options), subjects);
     let mut plan = Box::pin(plan).await?;
     plan.restarts_mirror = true;
     if plan.has_lost_data {
         plan.access = Some(Box::pin(steps::plan_access(run, &plan.source)).await?);
     }
     if options.goal == Goal::Mirroring {
+        // Only a backfill notices other writers at the source, whose keys it must not replace.
+        let mut differences = plan.log_differences.iter();
+        let writes_keys = options.differences.takes(ChangeSubject::Keys)
+            && differences.any(|difference| difference.subject() == ChangeSubject::Keys);
         plan.is_standby_unused = plan.rebinding.is_none()
+            && !writes_keys
             && !plan.has_lost_data
             && plan.preview.is_source_complete()
             && !previews.iter().any(needs_consent)
@@ -50,7 +62,7 @@ pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, 
     }
     plan.is_source_in_use = is_source_in_use(run, &plan.preview).await?;
     plan.groups_at_source = groups_with_members(&plan.source, &plan.preview).await?;
-    let open_differences = Box::pin(find_open_differences(run, &mut plan)).await?;
+    let open_differences = Box::pin(settlement::plan(run, &mut plan, &LISTED)).await?;
     if plan.is_standby_unused {
         refuse_if_any(open_differences)?;
         run.confirm(Question::Follow(&plan)).await?;
@@ -60,28 +72,6 @@ pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, 
     refuse_if_any(blockers.into_iter().chain(open_differences))?;
     Box::pin(steps::confirm(run, &plan)).await?;
     Ok(AfterPlanning::Bind(Binding { plan }))
-}
-
-/// Shows what clients would notice, and returns the refusals for it. A dry run shows its plan
-/// anyway, with these as its questions.
-async fn find_open_differences<O: Operator>(
-    run: &FailbackRun<'_, O>,
-    plan: &mut FailbackPlan,
-) -> RunResult<O, Vec<Blocker>> {
-    let subjects = [&ChangeSubject::CHOOSABLE[..], &[ChangeSubject::Users]].concat();
-    let logs = plan.log_differences.clone().unwrap_or_default();
-    let changes = Box::pin(choices::compare(run, plan, &subjects, logs)).await?;
-    run.show(FailbackEvent::Compared(&changes));
-    if plan.log_differences.is_none() {
-        return Ok(Vec::new());
-    }
-
-    let mut blockers = run.options.differences.blockers(&changes);
-    if run.options.is_dry_run {
-        plan.questions.append(&mut blockers);
-    }
-    blockers.extend(Box::pin(choices::missing_permissions(run, &plan.source, &changes)).await?);
-    Ok(blockers)
 }
 
 /// Either nothing has failed over, or an earlier run has ended after its swap.

@@ -7,15 +7,16 @@ use operations::rows::PartitionRow;
 
 use super::AfterPlanning;
 use super::steps::{self, FoundSource};
+use crate::backfill::differences::ChangeSubject;
 use crate::failback::blocker::Blocker;
 use crate::failback::error::refuse_if_any;
 use crate::failback::operator::{FailbackEvent, Operator};
 use crate::failback::options::FailbackOptions;
 use crate::failback::phases::binding::{Binding, groups_with_members};
 use crate::failback::phases::catching_up::CatchingUp;
-use crate::failback::rebinding;
 use crate::failback::run::{FailbackRun, RunResult};
 use crate::failback::scope::FailbackScope;
+use crate::failback::{rebinding, settlement};
 use crate::{backfill, stuck_commits};
 
 /// Only the source shows which topics it has lost.
@@ -44,7 +45,8 @@ pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, 
     let source = Box::pin(FoundSource::examine(run)).await?;
     let backfill_options =
         backfill::BackfillOptions { are_frozen: true, ..scope.backfill_options(options) };
-    let mut plan = Box::pin(steps::compare(run, source, backfill_options, None)).await?;
+    let mut plan =
+        Box::pin(steps::compare(run, source, backfill_options, &[ChangeSubject::Keys])).await?;
     plan.topics_to_freeze.clone_from(&scope.selected_topics);
     let has_followed_acls = plan.rebinding.is_none() && is_mere_deletion(run).await?;
     if plan.has_lost_data && !has_followed_acls {
@@ -56,6 +58,7 @@ pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, 
     let is_overtaken = |blocker: &Blocker| matches!(blocker, Blocker::LostRecordsOvertaken { .. });
     let mut blockers = Box::pin(steps::find_blockers(run, &mut plan)).await?;
     plan.questions.extend(blockers.extract_if(.., |blocker| is_overtaken(blocker)));
+    blockers.extend(Box::pin(settlement::plan(run, &mut plan, &[])).await?);
     refuse_if_any(blockers)?;
     Box::pin(steps::confirm(run, &plan)).await?;
     plan.backfill_options.is_forced |= plan.questions.iter().any(is_overtaken);

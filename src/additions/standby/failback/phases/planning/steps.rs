@@ -61,13 +61,13 @@ impl FoundSource {
     }
 }
 
-/// Compares the clusters, and their logs in any `subjects`. Returns a plan that only creates
+/// Compares the clusters, and their logs in these `subjects`. Returns a plan that only creates
 /// topics and copies records.
 pub(super) async fn compare<O: Operator>(
     run: &FailbackRun<'_, O>,
     source: FoundSource,
     backfill_options: backfill::BackfillOptions,
-    subjects: Option<&[ChangeSubject]>,
+    subjects: &[ChangeSubject],
 ) -> RunResult<O, Box<FailbackPlan>> {
     let creation = Box::pin(plan_creation(run, &source.admin, &source.lost_topics)).await?;
     if creation.missing.len() + creation.existing.len() < source.lost_topics.len() {
@@ -79,7 +79,8 @@ pub(super) async fn compare<O: Operator>(
         // dry run's reads wait for the seal to end instead.
         run.staging_lease.client().unseal().await?;
     }
-    let preview = preview_backfill(run, &source, &backfill_options, subjects.unwrap_or_default());
+    let subjects = run.options.differences.relevant(subjects);
+    let preview = preview_backfill(run, &source, &backfill_options, &subjects);
     let (preview, log_differences) = Box::pin(preview).await?;
     run.show(FailbackEvent::Previewed(&preview));
     let has_lost_data = source.has_lost_mirrored_topics
@@ -94,7 +95,8 @@ pub(super) async fn compare<O: Operator>(
         time_since_failover: time_since_failover(run).filter(|_| !has_lost_data),
         has_lost_data,
         backfill_options,
-        log_differences: subjects.map(|_| log_differences),
+        subjects,
+        log_differences,
         access: None,
         space_needed: None,
         questions: Vec::new(),

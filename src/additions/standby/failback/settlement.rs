@@ -1,0 +1,259 @@
+//! Demands the operator's choice for whatever differs between the clusters, and carries it out.
+//!
+//! The plan asks. Two later checks catch what has changed during the run: one before the
+//! applications are asked to stop, and one after the groups have moved. Only the plan reads
+//! whole logs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::admin::Admin;
+use client::admin::acls::{Acl, AclOperation, DENY};
+use client::admin::configs::{SettingChange, SettingsResource};
+use client::admin::quotas::{Entity, Quotas};
+
+use super::access;
+use super::blocker::{Blocker, Permission};
+use super::changes::{Changes, Clusters, StandbyDifference};
+use super::choices::Choices;
+use super::error::{Error, refuse_if_any};
+use super::operator::{FailbackEvent, Operator};
+use super::plan::FailbackPlan;
+use super::run::{FailbackRun, RunResult};
+use crate::backfill::Backfill;
+use crate::backfill::differences::{self, ChangeSubject, LogDifference};
+
+/// These cannot disturb the copy, so they are changed while a failure still stops no application.
+pub(super) const BEFORE_DRAIN: [ChangeSubject; 2] = [ChangeSubject::Groups, ChangeSubject::Acls];
+
+/// The number of topics that one request changes.
+const CHANGES_MAX: usize = 500;
+
+/// Shows what clients would notice, also in the `listed` subjects, and returns the refusals for
+/// it. A dry run shows its plan anyway, with the open choices as its questions.
+pub(super) async fn plan<O: Operator>(
+    run: &FailbackRun<'_, O>,
+    plan: &mut FailbackPlan,
+    listed: &[ChangeSubject],
+) -> RunResult<O, Vec<Blocker>> {
+    let subjects: BTreeSet<_> = plan.subjects.iter().chain(listed).copied().collect();
+    let subjects: Vec<_> = subjects.into_iter().collect();
+    let logs = plan.log_differences.clone();
+    let changes = Box::pin(compare(run, plan, &subjects, logs)).await?;
+    run.show(FailbackEvent::Compared(&changes));
+    if plan.subjects.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let mut blockers = refusals(&run.options.differences, &changes);
+    if run.options.is_dry_run {
+        plan.questions.append(&mut blockers);
+    }
+    blockers.extend(Box::pin(missing_permissions(run, &plan.source, &changes)).await?);
+    Ok(blockers)
+}
+
+/// Compares the clusters again, and refuses if a difference has no choice. Then it gives the
+/// source the standby's state in those `due` subjects for which the operator has chosen that.
+/// Without a `backfill`, the logs and groups differ as they did in the plan.
+pub(super) async fn settle<O: Operator>(
+    run: &FailbackRun<'_, O>,
+    plan: &mut FailbackPlan,
+    backfill: Option<&Backfill<'_>>,
+    due: &[ChangeSubject],
+) -> RunResult<O> {
+    let choices = &run.options.differences;
+    if plan.subjects.is_empty() {
+        return Ok(());
+    }
+
+    let standby = run.admin.patient();
+    for difference in &mut plan.log_differences {
+        if let LogDifference::Keys(keys) = difference {
+            Box::pin(keys.forget_rewritten(&standby, &plan.source)).await?;
+        }
+    }
+    let mut logs = plan.log_differences.clone();
+    if let Some(Backfill { context, partitions, .. }) = backfill {
+        let mut subjects = plan.subjects.clone();
+        subjects.retain(|subject| *subject != ChangeSubject::Keys);
+        logs.retain(|difference| difference.subject() == ChangeSubject::Keys);
+        logs.extend(Box::pin(differences::find(context, partitions, &subjects)).await?);
+    }
+    logs.retain(|found| !matches!(found, LogDifference::Keys(keys) if keys.records.is_empty()));
+
+    let mut changes = Box::pin(compare(run, plan, &plan.subjects, logs)).await?;
+    let blockers = refusals(choices, &changes);
+    if !blockers.is_empty() {
+        run.show(FailbackEvent::Compared(&changes));
+    }
+    refuse_if_any(blockers)?;
+
+    changes.to_choose.retain(|difference| {
+        due.contains(&difference.subject()) && choices.takes(difference.subject())
+    });
+    if !changes.to_choose.is_empty() {
+        let taken = SourceChanges::of(changes.to_choose.iter());
+        Box::pin(taken.apply::<O::Error>(&plan.source, backfill)).await?;
+        run.show(FailbackEvent::DifferencesTaken(&changes.to_choose));
+    }
+    Ok(())
+}
+
+/// The refusals for the differences that these choices leave open.
+fn refusals(choices: &Choices, changes: &Changes) -> Vec<Blocker> {
+    let mut open = Vec::new();
+    let mut manual = Vec::new();
+    for subject in choices.relevant(&ChangeSubject::CHOOSABLE) {
+        let differences = changes.to_choose.iter();
+        let differences: Vec<_> =
+            differences.filter(|difference| difference.subject() == subject).collect();
+        let is_hidden = subject == ChangeSubject::Acls && changes.are_acls_hidden;
+        if is_hidden || !differences.iter().all(|difference| difference.can_be_taken()) {
+            manual.push(subject.name().to_owned());
+        } else if !differences.is_empty() && !choices.takes(subject) {
+            open.push(subject.name().to_owned());
+        }
+    }
+
+    let open = (!open.is_empty()).then_some(Blocker::ClustersDiffer { subjects: open });
+    let manual = (!manual.is_empty()).then_some(Blocker::DifferencesStay { subjects: manual });
+    open.into_iter().chain(manual).collect()
+}
+
+/// Compares these `subjects`, and adds the differences that were found in the `logs`.
+async fn compare<O>(
+    run: &FailbackRun<'_, O>,
+    plan: &FailbackPlan,
+    subjects: &[ChangeSubject],
+    logs: Vec<LogDifference>,
+) -> client::Result<Changes> {
+    let mut lost_topics = run.scope.new_topics.names();
+    lost_topics.extend_from_slice(&plan.lost_topics);
+    let clusters = Clusters {
+        standby: run.admin.patient(),
+        source: &plan.source,
+        mirror: &run.options.mirror,
+        topics: run.scope.returning_topics(),
+        lost_topics: &lost_topics,
+        access: plan.access.as_ref(),
+    };
+    Box::pin(Changes::find(&clusters, subjects, logs)).await
+}
+
+/// Finds the permissions that the run would miss once the applications have stopped.
+async fn missing_permissions<O: Operator>(
+    run: &FailbackRun<'_, O>,
+    source: &Admin,
+    changes: &Changes,
+) -> RunResult<O, Vec<Blocker>> {
+    let taken = changes.to_choose.iter();
+    let taken = taken.filter(|difference| run.options.differences.takes(difference.subject()));
+    let SourceChanges { quotas, settings, logs, .. } = SourceChanges::of(taken);
+    Box::pin(source.validate_quotas(&quotas)).await.map_err(access::explain::<O::Error>)?;
+
+    let mut shortened = BTreeSet::new();
+    for difference in logs {
+        if let LogDifference::Records(records) = difference {
+            shortened.insert(records.partition.topic.to_string());
+        }
+    }
+    let needs: [(_, _, Vec<String>); 2] = [
+        (Permission::ChangeSettings, AclOperation::AlterConfigs, settings.into_keys().collect()),
+        (Permission::DeleteRecords, AclOperation::Delete, shortened.into_iter().collect()),
+    ];
+    let mut blockers = Vec::new();
+    for (permission, operation, topics) in needs {
+        if topics.is_empty() {
+            continue;
+        }
+        let names = source.denied_topics(&topics, operation).await?;
+        if !names.is_empty() {
+            blockers.push(Blocker::MissingPermission { permission, names });
+        }
+    }
+    Ok(blockers)
+}
+
+/// The requests that make the source like the standby.
+#[derive(Default)]
+struct SourceChanges<'a> {
+    acls: Vec<Acl>,
+    quotas: BTreeMap<Entity, Quotas>,
+    settings: BTreeMap<String, Vec<SettingChange>>,
+    logs: Vec<&'a LogDifference>,
+}
+
+impl<'a> SourceChanges<'a> {
+    fn of(differences: impl Iterator<Item = &'a StandbyDifference>) -> SourceChanges<'a> {
+        let mut changes = SourceChanges::default();
+        for difference in differences {
+            match difference {
+                StandbyDifference::UserOnlyOnStandby(_)
+                | StandbyDifference::AclOnlyAtSource(_)
+                | StandbyDifference::QuotasOnlyAtSource { .. } => {}
+                StandbyDifference::AclOnlyOnStandby(acl) => changes.acls.push(acl.clone()),
+                StandbyDifference::Quotas { entity, quotas } => {
+                    changes.quotas.insert(entity.clone(), quotas.clone());
+                }
+                StandbyDifference::Setting { topic, key, on_standby, .. } => {
+                    let settings = changes.settings.entry(topic.clone()).or_default();
+                    settings.push((key.clone(), on_standby.clone()));
+                }
+                StandbyDifference::Log(difference) => changes.logs.push(difference),
+            }
+        }
+        // An interrupted run must leave no permission without its exceptions.
+        changes.acls.sort_by_key(|acl| acl.permission != DENY);
+        changes
+    }
+
+    async fn apply<E>(
+        self,
+        source: &Admin,
+        backfill: Option<&Backfill<'_>>,
+    ) -> Result<(), Error<E>> {
+        Box::pin(source.create_acls(&self.acls)).await.map_err(access::explain::<E>)?;
+        // Another cleanup policy or limit could refuse these, so the settings follow them.
+        for difference in self.logs {
+            match difference {
+                LogDifference::Records(records) => Box::pin(records.delete(source)).await?,
+                LogDifference::Offsets(offsets) => Box::pin(offsets.delete(source)).await?,
+                LogDifference::Keys(keys) => {
+                    let backfill = backfill.expect("a run that writes keys has a backfill");
+                    Box::pin(keys.write(backfill)).await?;
+                }
+            }
+        }
+        Box::pin(source.set_quotas(&self.quotas)).await.map_err(access::explain::<E>)?;
+
+        let topics = self.settings.into_iter();
+        let topics: Vec<_> =
+            topics.map(|(topic, changes)| (SettingsResource::topic(topic), changes)).collect();
+        for part in topics.chunks(CHANGES_MAX) {
+            Box::pin(source.ensure_configs(part)).await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_differing_subject_needs_a_choice_that_can_be_carried_out() {
+        let quotas = Quotas::new();
+        let to_choose = vec![
+            StandbyDifference::AclOnlyOnStandby(Acl::default()),
+            StandbyDifference::QuotasOnlyAtSource { entity: Entity::new(), quotas },
+        ];
+        let changes = Changes { to_choose, ..Changes::default() };
+        let codes = |text: &str| {
+            let blockers = refusals(&text.parse().unwrap(), &changes);
+            blockers.iter().map(|blocker| blocker.code().to_owned()).collect::<Vec<_>>()
+        };
+        assert_eq!(codes("keys=kafka"), ["clusters-differ", "differences-stay"]);
+        assert_eq!(codes("standby"), ["differences-stay"]);
+        assert!(codes("acls=standby,quotas=kafka").is_empty() && codes("kafka").is_empty());
+    }
+}
