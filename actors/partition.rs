@@ -39,7 +39,7 @@ use protocol::ids::{LeaderEpoch, Offset, TopicName};
 use protocol::transaction::TransactionGuard;
 use ractor::{ActorRef, RpcReplyPort};
 use raft::MirrorStop;
-use replica::{Event, FollowerEvent, LeaderEvent, Replica, Settings};
+use replica::{Event, FollowerEvent, LeaderEvent, LogCut, Replica, Settings};
 use storage::epochs::EpochStart;
 use storage::{CompactionReach, Lease, LogConfig, Origin, ReadView, RepairPlan, WholeSuccessor};
 use tokio::sync::oneshot;
@@ -220,9 +220,10 @@ pub(crate) enum PartitionMsg {
     Replace {
         /// The epoch in which it was copied.
         leader_epoch: LeaderEpoch,
-        successor: WholeSuccessor,
-        /// The leader's high watermark.
-        committed: Offset,
+        /// `None` empties the log.
+        successor: Option<WholeSuccessor>,
+        /// The leader's high watermark, or else its log start.
+        to: Offset,
         reply: RpcReplyPort<Result<FollowerPosition, Error>>,
     },
     /// A mirror's log has restored as many of its set-aside records as it could.
@@ -387,10 +388,11 @@ impl Worker for PartitionState {
             PartitionMsg::LogChanged => self.check_log()?,
             PartitionMsg::Rechecked => self.on_rechecked(),
             PartitionMsg::Repair(plan, reply) => self.on_repair(*plan, reply),
-            PartitionMsg::Replace { leader_epoch, successor, committed, reply } => {
-                self.log.successor = Some(successor);
-                let fetcher = reply.into();
-                self.step(FollowerEvent::SuccessorReady { leader_epoch, committed, fetcher });
+            PartitionMsg::Replace { leader_epoch, successor, to, reply } => {
+                let has_successor = successor.is_some();
+                self.log.successor = successor;
+                let cut = if has_successor { LogCut::Replace(to) } else { LogCut::CopyAgain(to) };
+                self.step(FollowerEvent::Outdated { leader_epoch, cut, fetcher: reply.into() });
                 self.log.successor = None;
             }
             PartitionMsg::SalvageEnded => self.step(Event::SalvageEnded),

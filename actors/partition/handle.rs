@@ -88,7 +88,7 @@ pub struct PartitionShared {
     /// How far it may be copied, if it belongs to `mirror.offset.topics`.
     pub(crate) copy_limit: CopyLimit,
     /// The holes that it has copied from a compacted source.
-    pub(crate) holes: Holes,
+    pub(crate) holes: Arc<Holes>,
     /// Locked while a follower copies its compacted log again.
     pub(crate) alignment: tokio::sync::Mutex<Option<Alignment>>,
     pub(super) published: PublishedReport,
@@ -118,7 +118,7 @@ impl PartitionShared {
             delays_deletion: AtomicBool::new(false),
             older_records: OlderRecords::default(),
             copy_limit: CopyLimit::default(),
-            holes: Holes::default(),
+            holes: Arc::default(),
             alignment: tokio::sync::Mutex::default(),
             published: PublishedReport::default(),
             standby: PartitionStandbyShared::default(),
@@ -494,17 +494,17 @@ impl PartitionHandle {
     }
 
     /// Replaces this follower's log with a copy of its leader's, which has committed the records
-    /// below `committed`.
+    /// below `to`. Without a copy, the log is emptied and begins again there.
     ///
     /// # Errors
     /// The replica no longer follows in that epoch, or its disk has failed.
     pub(crate) async fn replace_log(
         &self,
         leader_epoch: LeaderEpoch,
-        successor: WholeSuccessor,
-        committed: Offset,
+        successor: Option<WholeSuccessor>,
+        to: Offset,
     ) -> Result<FollowerPosition, Error> {
-        let message = |reply| PartitionMsg::Replace { leader_epoch, successor, committed, reply };
+        let message = |reply| PartitionMsg::Replace { leader_epoch, successor, to, reply };
         self.call_without_timeout(message).await
     }
 

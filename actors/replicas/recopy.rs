@@ -3,8 +3,9 @@
 //! replica may have to lead meanwhile.
 //!
 //! This runs before the follower's first fetch in a leader epoch, for as long as the controller
-//! marks it for a mirror's truncation. Epochs could not show the need: a replaced log has no end
-//! at the truncation, and its source may have used the same epochs for other records.
+//! marks it for a mirror's truncation. It also runs while the leader is marked, which may then
+//! have the old log. Epochs could not show the need: a replaced log has no end at the truncation,
+//! and its source may have used the same epochs for other records.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use protocol::batch;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use protocol::messages::fetch_response::PartitionData;
-use raft::{MetadataImage, PartitionImage, TruncationCause};
+use raft::{MetadataImage, MirrorDesired, MirrorRole, PartitionImage, TruncationCause};
 use storage::{ReadView, Successor, WholeSuccessor};
 
 use super::leader_log;
@@ -27,7 +28,7 @@ use crate::runtime::runtimes::run_blocking;
 const NO_LOG: Error = Error::NoReply { what: "the log" };
 
 /// The pauses after a copy has failed. Each new one reads the leader's log from its start.
-const RETRIES: Retries = Retries::doubling_ms(100, 300_000);
+const RETRIES: Retries = Retries::doubling_ms(100, 30_000);
 
 /// The pause while the leader's throttle holds records back.
 const THROTTLE_PAUSE: Duration = Duration::from_millis(200);
@@ -65,7 +66,7 @@ impl FollowerCopy<'_> {
         })
     }
 
-    /// The partition, if this replica has yet to follow a mirror's truncation of a compacted log.
+    /// The partition, if this replica or its leader may have missed a compacted log's truncation.
     /// A replacement has nothing to lose, and one from before a rebuild sets its records aside.
     fn marked<'a>(&self, image: &'a MetadataImage) -> Option<&'a PartitionImage> {
         let me = self.host.node_id();
@@ -76,7 +77,8 @@ impl FollowerCopy<'_> {
                 || shared.log_config(self.host, image).compaction.is_some()
         };
 
-        let is_marked = partition.truncation_cause(me) == Some(TruncationCause::Mirror)
+        let is_marked = (may_have_missed(partition, me)
+            || may_have_missed(partition, self.leader.0))
             && image.has_mirror_ownership_formats()
             && image.policy(shared.topic_id).replaces.is_none()
             && !partition.eligibility.from_before_rebuild.contains(&me)
@@ -104,7 +106,13 @@ impl FollowerCopy<'_> {
         let truncation = last.map_or(0, |last| last.number);
         let is_followed =
             aligned.is_some_and(|known| (known.leader, known.truncation) == (leader, truncation));
-        let truncated_at = last.filter(|_| !is_followed).map(|last| last.offset);
+        let truncated_at = if may_have_missed(partition, leader) {
+            // Also an outdated log, of which the controller knows no truncation.
+            Some(Offset::ZERO)
+        } else {
+            last.map(|last| last.offset)
+        };
+        let truncated_at = truncated_at.filter(|_| !is_followed);
         drop(image);
 
         let mut retries = RETRIES;
@@ -115,38 +123,60 @@ impl FollowerCopy<'_> {
                 break;
             }
 
-            match Box::pin(self.copy(&view, first)).await {
-                Ok((successor, committed)) => {
-                    self.partition.replace_log(leader_epoch, successor, committed).await?;
-                    tracing::info!(log = %view.id(), "copied the leader's compacted log again");
-                    break;
+            let start = Offset(first.log_start_offset);
+            // These records must not wait in memory for a permit.
+            drop(first);
+            let (successor, to) = match Box::pin(self.copy(&view, start)).await {
+                Ok((successor, committed)) => (Some(successor), committed),
+                Err(error) if error.is_disk_full() && self.is_old_log_useless() => (None, start),
+                Err(error) => {
+                    tracing::warn!(
+                        log = %view.id(), %error,
+                        "the replica keeps its compacted log until it has copied its leader's"
+                    );
+                    retries.wait().await;
+                    continue;
                 }
-                Err(error) => tracing::warn!(
-                    log = %view.id(), %error,
-                    "the replica keeps its compacted log until it has copied its leader's"
-                ),
-            }
-            retries.wait().await;
+            };
+
+            self.partition.replace_log(leader_epoch, successor, to).await?;
+            break;
         }
 
         *aligned = Some(Alignment { leader, leader_epoch, truncation });
         Ok(())
     }
 
+    /// Whether no election can choose this replica, or a stop may be waiting for it to catch up.
+    fn is_old_log_useless(&self) -> bool {
+        let me = self.host.node_id();
+        let image = self.host.image();
+        let id = self.partition.shared().id();
+        let is_copying = matches!(
+            image.mirror_of(id.topic_id, id.partition),
+            Some(MirrorRole::Mirroring { desired, .. }) if desired != MirrorDesired::Stopped
+        );
+
+        image.logs().partition(id).is_some_and(|partition| {
+            !(partition.is_in_sync(me) || (is_copying && partition.eligibility.elr.contains(&me)))
+        })
+    }
+
     /// Returns the successor, and the leader's high watermark.
     async fn copy(
         &self,
         view: &Arc<ReadView>,
-        first: PartitionData,
+        start: Offset,
     ) -> Result<(WholeSuccessor, Offset), Error> {
+        // Only a few logs at a time need memory and a second copy's space.
+        let _permit = self.host.mirror_permits.leader_key_comparisons.acquire().await;
         let log_dir = self.host.log_dir()?;
         let config = self.partition.shared().log_config(self.host, &self.host.image());
-        let start = Offset(first.log_start_offset);
         let old = Arc::clone(view);
         let begun = run_blocking(move || log_dir.begin_successor(&old, config, start)).await;
         let mut successor = begun.map_err(|_| NO_LOG)??;
 
-        let mut data = first;
+        let mut data = checked(self.fetch(start).await?)?;
         // The old log may have records that were committed after the leader's high watermark.
         let mut needed = view.log_end();
         let committed = loop {
@@ -210,6 +240,10 @@ impl FollowerCopy<'_> {
     }
 }
 
+fn may_have_missed(partition: &PartitionImage, replica: NodeId) -> bool {
+    partition.truncation_cause(replica) == Some(TruncationCause::Mirror)
+}
+
 fn checked(data: PartitionData) -> Result<PartitionData, Error> {
     match data.error_code {
         0 => Ok(data),
@@ -226,8 +260,6 @@ fn compacted_end(data: &PartitionData) -> Offset {
 /// Whether compaction has relied on records that this log lacks or is about to lose, or the leader
 /// has replaced its log: a mere truncation would have left it nothing compacted above that point.
 fn needs_copy(view: &ReadView, truncated_at: Option<Offset>, leaders: &PartitionData) -> bool {
-    let kept_end = truncated_at.map_or(view.log_end(), |to| to.min(view.log_end()));
-
-    !view.compaction_above(kept_end).is_empty()
-        || truncated_at.is_some_and(|to| compacted_end(leaders) > to)
+    !view.compaction_above(view.log_end()).is_empty()
+        || truncated_at.is_some_and(|to| view.starts_over_at(to) || compacted_end(leaders) > to)
 }

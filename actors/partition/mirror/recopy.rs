@@ -14,15 +14,15 @@ use std::sync::Arc;
 
 use mirror::patterns::PatternSet;
 use mirror::problem::Problem;
-use mirror::{LogEvent, MirrorEvent, PartitionMirror};
-use protocol::ids::Offset;
-use raft::TruncationCause;
-use replica::MirroringEvent;
-use storage::WholeSuccessor;
+use mirror::{LogEvent, MirrorEvent, MirroringState, PartitionMirror, StoredState};
+use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition};
+use raft::{MetadataImage, TruncationCause};
+use replica::{LeaderEvent, MirroringEvent};
+use storage::{ReadView, WholeSuccessor};
 
 use self::reading::SourceCopy;
 use super::{MirrorInput, MirrorRunner};
-use crate::partition::PartitionMsg;
+use crate::partition::{PartitionMsg, send};
 use crate::runtime::tasks::AbortOnDrop;
 
 /// How far a leader has come. The state machine repeats its effect for each step.
@@ -100,6 +100,33 @@ pub(super) fn on_progress(
     true
 }
 
+/// The row for a new leader. If a start has replaced its log, and was interrupted before the next
+/// row, the log ends with the source's records. It must then be compared and stopped as a copy.
+/// Another replica may still have the old log, so each leader looks at its own.
+pub(super) fn with_replaced_log(
+    image: &MetadataImage,
+    id: TopicIdPartition,
+    log: &ReadView,
+    row: StoredState,
+) -> StoredState {
+    let is_preparing = row.state == MirroringState::Preparing
+        || (row.previous == MirroringState::Preparing
+            && matches!(row.state, MirroringState::Failed | MirroringState::Stopping));
+    let since_stop = image
+        .logs()
+        .partition(id)
+        .and_then(|partition| partition.history.truncations_since(TimestampMs::NONE).last());
+    let is_replaced = since_stop.is_some_and(|truncation| {
+        let discarded = truncation.first_discarded_epoch..=truncation.last_discarded_epoch;
+        let epoch = log.last_epoch();
+        log.log_end() > truncation.offset
+            && epoch != LeaderEpoch::NONE
+            && !discarded.contains(&epoch)
+    });
+
+    StoredState { has_diverged: row.has_diverged || (is_preparing && is_replaced), ..row }
+}
+
 fn begin_reading(runner: &mut MirrorRunner, kept_end: Offset) -> Recopy {
     tracing::warn!(
         topic = %runner.shared.topic, partition = %runner.shared.partition,
@@ -116,7 +143,8 @@ fn begin_reading(runner: &mut MirrorRunner, kept_end: Offset) -> Recopy {
     let copy = SourceCopy {
         host: Arc::clone(&runner.host),
         services: Arc::clone(&runner.services),
-        shared: Arc::clone(&runner.shared),
+        holes: Arc::clone(&runner.shared.holes),
+        config: runner.shared.log_config(&runner.host, &image),
         view: Arc::clone(&runner.lease.view),
         mirror: runner.mirror.clone(),
         source: runner.source.clone(),
@@ -166,8 +194,11 @@ fn replace(runner: &MirrorRunner, successor: WholeSuccessor, kept_end: Offset) {
     // A stop or a pause ends the pending truncation without waiting for the log.
     let blocks_readers = runner.shared.begin_truncation();
     let on_truncated = runner.truncation_reporter(kept_end);
+    let partition = runner.partition.clone();
     let on_replaced = Box::new(move |result| {
         drop(blocks_readers);
+        // Without followers, nothing else would commit the new records.
+        send(&partition, PartitionMsg::Leader(LeaderEvent::LogEndMoved));
         on_truncated(result);
     });
 

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::services::StoreError;
 use super::source_repair::SourceRepair;
-use super::{MirrorRunner, own_log, removal};
+use super::{MirrorRunner, own_log, recopy, removal};
 use crate::partition::PartitionHandle;
 use crate::runtime::crash_point::crash_point_of;
 use crate::runtime::tasks::AbortOnDrop;
@@ -45,9 +45,13 @@ impl MirrorRunner {
         let read = self.services.read_state(&self.mirror, self.shared.id());
         let host = Arc::clone(&self.host);
         let id = self.shared.id();
+        let view = Arc::clone(&self.lease.view);
         self.tasks.spawn_background(async move {
-            let row =
-                read.await.map(|row| row.map(|row| distrust_stale_stop(&host.image(), id, row)));
+            let correct = |row| {
+                let image = host.image();
+                recopy::with_replaced_log(&image, id, &view, distrust_stale_stop(&image, id, row))
+            };
+            let row = read.await.map(|row| row.map(correct));
             report(row.map_or(StoreEvent::ReadFailed, StoreEvent::Read));
         });
     }

@@ -30,7 +30,7 @@ pub fn notes(export: &Export) -> Vec<String> {
     }
     if export.has_records_copied_again {
         let note = "Some records are not in the export file, because the source still has them. \
-            The mirror copies them again, and keeps the old log until that is done.";
+            The mirror copies them again from the source.";
         notes.push(note.to_owned());
     }
     notes

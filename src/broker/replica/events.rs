@@ -10,7 +10,7 @@ use protocol::ids::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, ProducerId,
 };
 
-use crate::effects::CopyPlan;
+use crate::effects::{CopyPlan, LogCut};
 use crate::handles::Handles;
 use crate::leader::standby::StandbyEvent;
 use crate::writes::{SourceFetch, Write};
@@ -123,9 +123,8 @@ pub enum FollowerEvent<H: Handles> {
     },
     /// The leader has served everything from an offset on, so damage above it can be dropped.
     DamageReplaceable { leader_epoch: LeaderEpoch, from: Offset, fetcher: H::Fetcher },
-    /// A copy of the leader's log is ready to replace this one. The leader has committed its
-    /// records below `committed`.
-    SuccessorReady { leader_epoch: LeaderEpoch, committed: Offset, fetcher: H::Fetcher },
+    /// After a mirror's truncation, the whole log has to be replaced or emptied.
+    Outdated { leader_epoch: LeaderEpoch, cut: LogCut, fetcher: H::Fetcher },
     /// The result of an [`crate::Effect::Truncate`].
     Truncated(Result<(), H::Error>, H::Fetcher),
 }

@@ -48,7 +48,7 @@ impl Follower {
             | FollowerEvent::Diverged(Divergence { leader_epoch, .. }, fetcher)
             | FollowerEvent::OutOfRange { leader_epoch, fetcher, .. }
             | FollowerEvent::DamageReplaceable { leader_epoch, fetcher, .. }
-            | FollowerEvent::SuccessorReady { leader_epoch, fetcher, .. }
+            | FollowerEvent::Outdated { leader_epoch, fetcher, .. }
                 if following != Following::Epoch(leader_epoch) =>
             {
                 reject(fetcher, Rejection::NotFollower(leader_epoch), turn);
@@ -69,9 +69,7 @@ impl Follower {
                 let cut = self.pace_setting_aside(from, turn).map(|()| LogCut::DropDamaged(from));
                 self.truncate(cut, fetcher, turn);
             }
-            FollowerEvent::SuccessorReady { committed, fetcher, .. } => {
-                self.truncate(Ok(LogCut::Replace(committed)), fetcher, turn);
-            }
+            FollowerEvent::Outdated { cut, fetcher, .. } => self.truncate(Ok(cut), fetcher, turn),
             FollowerEvent::Truncated(result, fetcher) => {
                 self.running_truncations -= 1;
                 turn.emit(Effect::RespondToFetcher(fetcher, result));

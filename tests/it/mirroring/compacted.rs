@@ -230,11 +230,9 @@ async fn outdated_copy_with_records_that_the_source_lost_is_not_emptied() {
     source.cluster.stop().await;
 }
 
-/// Compaction here has removed the record at 3 in favour of the one at 15, which the source lacks.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn log_that_is_copied_again_keeps_its_tail_until_its_successor_is_whole() {
-    const THROTTLED: &str = "mirror.replication.throttled.replicas";
-    let (mut source, mut copy) = begin("copied-again").await;
+/// A stopped copy whose compaction has read a local record at 15, and its source.
+async fn with_compacted_tail(name: &str) -> (Fixture, Fixture) {
+    let (source, copy) = begin(name).await;
     copy.stop_mirroring("t").await;
     copy.wait_for_mirror_state("t", 0, "STOPPED").await;
     let epoch = copy.seen(copy.id("t", 0)).leader_epoch;
@@ -242,6 +240,36 @@ async fn log_that_is_copied_again_keeps_its_tail_until_its_successor_is_whole() 
     log.add_compacted("", &[15], epoch.0, CompactionReach::in_this_cluster(Offset(16), epoch))
         .await;
     log.give_back().await;
+    (source, copy)
+}
+
+/// The fetcher would report the gap instead, after a time without the source's records.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn successor_has_the_records_of_a_source_that_starts_above_the_truncation() {
+    let (mut source, mut copy) = with_compacted_tail("copied-after-gap").await;
+    let log = Log::take(&source).await;
+    log.begin_at(Offset(20)).await;
+    log.add(&[20, 21], 1, 0).await;
+    log.give_back().await;
+
+    let discard =
+        StartMirroringRequest { discard_local_records: true, ..start(MIRROR, "t").into() };
+    copy.call(1, discard).await;
+    copy.wait_for_mirror_state("t", 0, "MIRRORING").await;
+    let expected = records(&[20, 21]).remove(&0).unwrap();
+    assert_eq!(copy.read_from(copy.id("t", 0), 20).await, expected);
+    let row = copy.wait_for_mirror_state("t", 0, "MIRRORING").await;
+    let reason = Problem::decode(row.reason.unwrap()).to_string();
+    assert!(reason.contains("copied again"), "{reason}");
+    copy.cluster.stop().await;
+    source.cluster.stop().await;
+}
+
+/// Compaction here has removed the record at 3 in favour of the one at 15, which the source lacks.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_that_is_copied_again_keeps_its_tail_until_its_successor_is_whole() {
+    const THROTTLED: &str = "mirror.replication.throttled.replicas";
+    let (mut source, mut copy) = with_compacted_tail("copied-again").await;
     let log = Log::take(&source).await;
     log.empty().await;
     log.add(&[0, 3, 5, 7, 10, 12], 1, 0).await;

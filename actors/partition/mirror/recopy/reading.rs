@@ -12,13 +12,13 @@ use bytes::Bytes;
 use mirror::overlap::{self, LogUnion, UnionError};
 use mirror::problem::Problem;
 use protocol::batch::{self, BatchHeader, RecordBatch};
+use protocol::control::mirror_gap;
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 use raft::MirrorName;
-use storage::{ReadMode, ReadView, Successor, WholeSuccessor};
+use storage::{LogConfig, ReadMode, ReadView, Successor, WholeSuccessor};
 
 use crate::host::Host;
-use crate::partition::PartitionShared;
-use crate::partition::mirror::holes::source_may_compact;
+use crate::partition::mirror::holes::{Holes, source_may_compact};
 use crate::partition::mirror::services::{MirrorServices, SourcePartition, read_patiently};
 use crate::runtime::retries::Retries;
 use crate::runtime::runtimes::run_blocking;
@@ -26,9 +26,11 @@ use crate::runtime::runtimes::run_blocking;
 /// Bytes that are read from the old log, or written to its successor, at a time.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// The pauses after a failure, and how many are made before the partition fails.
-const RETRIES: Retries = Retries::doubling_ms(200, 2_000);
-const RETRIES_MAX: u32 = 3;
+/// The source is asked after this many responses whether it still has the same leader.
+const READS_PER_CHECK: u64 = 64;
+
+/// The pauses after a failure of the source.
+const RETRIES: Retries = Retries::doubling_ms(200, 30_000);
 
 /// The pauses while the disk has no space. Each attempt reads the source from its start.
 const SPACE_RETRIES: Retries = Retries::doubling_ms(1_000, 300_000);
@@ -73,7 +75,8 @@ impl From<UnionError> for Failure {
 pub(super) struct SourceCopy {
     pub(super) host: Arc<Host>,
     pub(super) services: Arc<dyn MirrorServices>,
-    pub(super) shared: Arc<PartitionShared>,
+    pub(super) holes: Arc<Holes>,
+    pub(super) config: LogConfig,
     pub(super) view: Arc<ReadView>,
     pub(super) mirror: MirrorName,
     pub(super) source: SourcePartition,
@@ -84,46 +87,47 @@ pub(super) struct SourceCopy {
 }
 
 impl SourceCopy {
-    /// Waits for space for as long as it takes.
+    /// Waits for space and for the source as long as it takes, and shows why. A failure of the
+    /// partition would end the operator's consent.
     ///
     /// # Errors
-    /// The source has failed repeatedly, or has lost records since the logs were compared.
+    /// The source has lost records since the logs were compared, or this log is damaged.
     pub(super) async fn run(self) -> Result<WholeSuccessor, Problem> {
         let mut retries = RETRIES;
         let mut space_retries = SPACE_RETRIES;
 
         loop {
-            match Box::pin(self.attempt()).await {
+            let (cause, pauses) = match Box::pin(self.attempt()).await {
                 Ok(successor) => return Ok(successor),
-                Err(Failure::NoSpace) => {
-                    let topic = &self.shared.topic;
-                    tracing::warn!(%topic, partition = %self.shared.partition, "{NO_SPACE}");
-                    self.shared.holes.set_obstacle(Some(Problem::other(NO_SPACE)));
-                    space_retries.wait().await;
-                    self.shared.holes.set_obstacle(None);
-                }
-                Err(Failure::Other(cause)) if retries.failures() < RETRIES_MAX => {
-                    tracing::debug!(partition = %self.shared.id(), %cause, "the copy is retried");
-                    retries.wait().await;
+                Err(Failure::NoSpace) => (Problem::other(NO_SPACE), &mut space_retries),
+                Err(Failure::Other(cause)) if self.view.repair_start().is_none() => {
+                    (cause, &mut retries)
                 }
                 Err(Failure::Diverged(cause) | Failure::Other(cause)) => return Err(cause),
-            }
+            };
+
+            tracing::warn!(log = %self.view.id(), %cause, "the second copy of the log is retried");
+            self.holes.set_obstacle(Some(cause));
+            pauses.wait().await;
         }
     }
 
     async fn attempt(&self) -> Result<WholeSuccessor, Failure> {
+        // Only a few logs at a time need the source's bandwidth, memory and a second copy's space.
+        let _permit = self.host.mirror_permits.source_key_comparisons.acquire().await;
         let source = self.services.source_reader(&self.mirror, self.source.clone());
         let mut source = source.ok_or(Problem::Restarting)?;
         let theirs = source.offsets().await?;
         let mut writer = self.begin(theirs.start).await?;
+        self.holes.set_obstacle(None);
 
-        // The fetcher brings the rest if it has to mark a gap first, or if positions must not
-        // arrive before the records that they cover.
-        let has_gap = theirs.start > self.kept_end;
-        let limit = if has_gap || self.holds_positions { self.kept_end } else { Offset(i64::MAX) };
+        // Positions must not arrive before the records that they cover, so the fetcher brings the
+        // newer ones. Those of the old log cover records that are discarded.
+        let limit = if self.holds_positions { self.kept_end } else { Offset(i64::MAX) };
         let mut highest_end = theirs.end;
         let mut next = theirs.start;
         let mut first_hole = None;
+        let mut reads: u64 = 0;
 
         while next < highest_end.min(limit) {
             let (chunk, end) = read_patiently(&mut *source, next).await?;
@@ -139,6 +143,11 @@ impl SourceCopy {
             batches.retain(|batch| batch.header.next_offset() <= limit);
             let now = self.host.clock.wall_time();
             writer = off_thread(move || writer.add(batches, now).map(|()| writer)).await?;
+
+            reads += 1;
+            if reads.is_multiple_of(READS_PER_CHECK) {
+                source.offsets().await?;
+            }
         }
 
         let now = self.host.clock.wall_time();
@@ -157,7 +166,7 @@ impl SourceCopy {
 
     async fn begin(&self, source_start: Offset) -> Result<SuccessorWriter, Failure> {
         let log_dir = self.host.log_dir().map_err(Problem::other)?;
-        let config = self.shared.log_config(&self.host, &self.host.image());
+        let config = self.config.clone();
         let view = Arc::clone(&self.view);
         let kept_end = self.kept_end;
 
@@ -170,6 +179,7 @@ impl SourceCopy {
                 own_gaps: view.gaps(),
                 own_unread: own_start..kept_end,
                 last_kept: None,
+                gap_end: Some(source_start).filter(|start| *start > kept_end),
                 view,
             })
         })
@@ -196,12 +206,12 @@ impl SourceCopy {
 
     /// Any of the source's holes may have been the tombstone of a key that stays.
     async fn suspect(&self, offsets: Range<Offset>) -> Result<(), Problem> {
-        let is_compacted = source_may_compact(self.host.settings().topic(&self.shared.topic));
+        let is_compacted = source_may_compact(self.host.settings().topic(&self.source.topic));
         if !is_compacted {
             return Ok(());
         }
 
-        let recorded = self.shared.holes.suspect(&self.host, self.shared.id(), Some(offsets));
+        let recorded = self.holes.suspect(&self.host, self.source.id(), Some(offsets));
         recorded.await.map_err(Problem::other)
     }
 }
@@ -238,10 +248,18 @@ struct SuccessorWriter {
     /// The offsets that stay, and are not in the union yet.
     own_unread: Range<Offset>,
     last_kept: Option<BatchHeader>,
+    /// The source's start, if that is above the offsets that stay, until its first batch comes.
+    gap_end: Option<Offset>,
 }
 
 impl SuccessorWriter {
     fn add(&mut self, batches: Vec<RecordBatch>, now: TimestampMs) -> Result<(), Failure> {
+        if let Some(first) = batches.first()
+            && let Some(end) = self.gap_end.take()
+        {
+            self.end_gap(end.min(first.header.base_offset), first.header.leader_epoch, now)?;
+        }
+
         for batch in batches {
             // A gap must have no records, so among those that stay, only ours count.
             let offset = batch.header.last_offset();
@@ -253,6 +271,27 @@ impl SuccessorWriter {
         }
 
         self.write_while(|union| !union.theirs.is_empty(), now)
+    }
+
+    /// Writes the batches that stay, and the record that explains the gap behind them. It aborts
+    /// their open transactions, whose markers the source has deleted.
+    fn end_gap(
+        &mut self,
+        end: Offset,
+        epoch: LeaderEpoch,
+        now: TimestampMs,
+    ) -> Result<(), Failure> {
+        self.write_while(|_| true, now)?;
+        let from = self.successor.log_end();
+        if self.last_kept.is_none() || from >= end {
+            return Ok(());
+        }
+
+        tracing::warn!(
+            log = %self.view.id(), %from, to = %end,
+            "the source's log start has passed the copy, which continues there after a gap"
+        );
+        Ok(self.successor.append(mirror_gap(&(from..end), epoch), Vec::new(), now)?)
     }
 
     /// Returns the successor, and the last batch of the old log that it has.

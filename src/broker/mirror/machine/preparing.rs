@@ -113,8 +113,8 @@ fn stay(context: Box<Context>, step: PreparingStep) -> TransitionOutcome {
 pub(super) fn on_stop_requested(context: Box<Context>, step: PreparingStep) -> TransitionOutcome {
     match step {
         PreparingStep::Truncating { .. } => stay(context, step),
-        PreparingStep::AwaitingFollowers { to, records, .. } => {
-            stop_after_truncation(context, to, records)
+        PreparingStep::AwaitingFollowers { end, to, records, .. } => {
+            stop_after_truncation(context, to, end, records)
         }
         PreparingStep::ReadingLog
         | PreparingStep::QueryingSource { .. }
@@ -125,10 +125,13 @@ pub(super) fn on_stop_requested(context: Box<Context>, step: PreparingStep) -> T
 
 fn stop_after_truncation(
     mut context: Box<Context>,
+    to: Offset,
     end: Offset,
     records: i64,
 ) -> TransitionOutcome {
-    context.row.note_truncation(end, records);
+    context.row.note_truncation(to, records);
+    // A log that was replaced ends with the source's records, and is stopped like any copy.
+    context.row.has_diverged |= to < end;
     stop(context)
 }
 
@@ -166,10 +169,10 @@ pub(super) fn on_log(
             LogEvent::Truncated { log_end, records_truncated, starts_over },
         ) => {
             let end = log_end;
-            let to = to.min(end);
+            let to = if starts_over { to.min(end) } else { end };
             let records = records_truncated.min(records_max);
             if context.lead.desired == DesiredState::Stopped {
-                return stop_after_truncation(context, to, records);
+                return stop_after_truncation(context, to, end, records);
             }
             start_step(
                 context,
