@@ -50,6 +50,7 @@ pub(super) fn local_notes(
         problems.extend(stay_refused);
         problems.extend(missing_after_election(image, mirror, topic));
         problems.extend(unrepaired_damage(topic));
+        problems.extend(image.keeps_denials(topic).then_some(Problem::DenialsKept));
         problems.extend(removed_keys(topic, host.clock.wall_time()));
         match &status.uncopied_settings {
             Some(Ok(theirs)) => {

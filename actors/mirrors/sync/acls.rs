@@ -10,7 +10,7 @@ use protocol::error_code::ErrorCode;
 use protocol::messages::record_mirror_acls_request::SourceAcl;
 use protocol::messages::{DescribeAclsRequest, DescribeAclsResponse, RecordMirrorAclsRequest};
 use raft::MetadataImage;
-use raft::acl::{Acl, AclRules, Permission};
+use raft::acl::{Acl, AclRules, Permission, ResourceType};
 
 use super::denials;
 use crate::host::controller_client;
@@ -61,9 +61,11 @@ pub(super) async fn sync(context: &MirrorContext, source: Result<(), &Error>) {
     if image.has_failed_over(mirror) {
         return status.skip(SyncStep::Acls);
     }
-    let copied = match denied {
-        Ok(()) => copy(context, &image).await,
-        Err(error) => Err(error),
+    let copied = match (source, denied) {
+        (Ok(()), Ok(())) => copy(context, &image, NewTopics::Open).await,
+        // No topic is opened without its denials, but revocations must still arrive.
+        (Ok(()), Err(error)) => copy(context, &image, NewTopics::KeepClosed).await.and(Err(error)),
+        (Err(error), _) => Err(error.clone()),
     };
     let is_enforced = host.config.authorizer.is_some();
     let result = match (copied, image.acls.pending_topics(mirror).next()) {
@@ -78,9 +80,16 @@ pub(super) async fn sync(context: &MirrorContext, source: Result<(), &Error>) {
     status.record(mirror, SyncStep::Acls, host.clock.wall_time(), result);
 }
 
+/// What a copy of ACLs does with the topics that wait for it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NewTopics {
+    Open,
+    KeepClosed,
+}
+
 /// `before` is an image from before the source is queried, so the response covers all topics that
 /// wait for their ACLs in that image.
-async fn copy(context: &MirrorContext, before: &MetadataImage) -> StepResult {
+async fn copy(context: &MirrorContext, before: &MetadataImage, waiting: NewTopics) -> StepResult {
     let host = &context.host;
     let mirror = context.mirror();
     let rules = before.acl_rules(mirror);
@@ -89,7 +98,7 @@ async fn copy(context: &MirrorContext, before: &MetadataImage) -> StepResult {
         select(describe(context).await?, &selection)?;
     let theirs: BTreeSet<_> = acls.iter().filter_map(|acl| Acl::try_from(acl).ok()).collect();
     let new = before.acls.pending_topics(mirror).filter_map(|topic| before.topics.id_of(topic));
-    let new_topics = new.map(|id| id.0).collect();
+    let new_topics = new.filter(|_| waiting == NewTopics::Open).map(|id| id.0).collect();
     let request = RecordMirrorAclsRequest {
         mirror: mirror.to_owned(),
         rules,
@@ -110,10 +119,9 @@ async fn copy(context: &MirrorContext, before: &MetadataImage) -> StepResult {
 
     let kept = after.acls.copied_by(mirror).filter(|acl| !theirs.contains(*acl)).count();
     let missing = after.count_missing_denials(mirror, &theirs, &omitted);
-    let moved = after.moved_resources(mirror);
-    let selected_denials = theirs
-        .iter()
-        .filter(|acl| acl.permission == Permission::Deny && !moved.have_group_of(acl));
+    let selected_denials = theirs.iter().filter(|acl| {
+        acl.permission == Permission::Deny && acl.resource_type == ResourceType::Topic
+    });
     let late = selected_denials.filter(|acl| !after.acls.contains(acl)).count();
     let notes = [
         (missing > 0).then_some(Problem::DenialsOmitted { count: missing }),

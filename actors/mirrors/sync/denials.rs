@@ -1,6 +1,6 @@
 //! Keeps a copy from being more open than its source. The source's denials of reading are recorded
 //! before a topic starts, so that it is never readable without them, and then by every sync. If
-//! this cluster could not enforce them, or the source hides them, no topic starts.
+//! this cluster could not enforce them, or the source hides them, a start is refused.
 
 use config::ListenerKind;
 use mirror::problem::Problem;
@@ -8,8 +8,8 @@ use mirror::verdict::waivers::{self, is_waived};
 use net::Dialect;
 use protocol::messages::record_mirror_acls_request::DenialChange;
 use protocol::messages::{DescribeAclsRequest, RecordMirrorAclsRequest};
-use raft::MetadataImage;
 use raft::acl::{Acl, AclRules, Permission, ResourceType};
+use raft::{MetadataImage, TopicImage};
 
 use super::acls;
 use crate::host::Host;
@@ -50,11 +50,21 @@ pub(crate) fn concerns(host: &Host, mirror: &str) -> bool {
     applies_denials(host, &image) || lacks_authorizer(host, &image, mirror)
 }
 
+/// Which topics a start is about to copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StartedTopics {
+    AllNew,
+    SomeExisting,
+}
+
 /// Checks that topics may start, and returns the denials that must be recorded first.
 ///
 /// # Errors
 /// Their copies would be more open than the source, or the source does not respond.
-pub(crate) async fn check_start(context: &MirrorContext) -> Result<Vec<DenialChange>, Error> {
+pub(crate) async fn check_start(
+    context: &MirrorContext,
+    topics: StartedTopics,
+) -> Result<Vec<DenialChange>, Error> {
     let host = &context.host;
     let mirror = context.mirror();
     let image = host.image();
@@ -75,8 +85,8 @@ pub(crate) async fn check_start(context: &MirrorContext) -> Result<Vec<DenialCha
     }
 
     // If the mirror copies ACLs, a new topic is closed until a sync has listed them.
-    let may_start_without =
-        !image.acl_rules(mirror).is_empty() || has_waiver(host, &image, mirror, waivers::ACLS);
+    let stay_closed = topics == StartedTopics::AllNew && !image.acl_rules(mirror).is_empty();
+    let may_start_without = stay_closed || has_waiver(host, &image, mirror, waivers::ACLS);
     match changes(context, &image, |_| true).await {
         // Only a sync removes denials, once it knows that the source has lost no data.
         Ok(changes) => Ok(changes.into_iter().filter(|change| !change.is_removed).collect()),
@@ -92,12 +102,34 @@ pub(crate) async fn check_start(context: &MirrorContext) -> Result<Vec<DenialCha
 ///
 /// # Errors
 /// As [`check_start`], or the controller does not respond.
-pub(crate) async fn prepare_start(context: &MirrorContext) -> Result<(), Error> {
-    let additions = check_start(context).await?;
+pub(crate) async fn prepare_start(
+    context: &MirrorContext,
+    topics: StartedTopics,
+) -> Result<(), Error> {
+    let additions = check_start(context, topics).await?;
     record(context, additions).await
 }
 
-/// Brings the mirror's denials up to date. Any error leaves them as they are.
+/// Whether an error of [`check_start`] lasts until the operator acts.
+pub(crate) fn is_refusal(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Problem(Problem::StartNeedsAuthorizer | Problem::StartNeedsDenials { .. })
+    )
+}
+
+/// Prepares the start of topics that the mirror has discovered. A mirror that is already copying
+/// refuses none, and is only NOT READY: the offsets of all groups would wait for a missing topic.
+pub(super) async fn prepare_discovery(context: &MirrorContext) -> Result<(), Error> {
+    let image = context.host.image();
+    let is_copying = image.mirror_topics(context.mirror()).any(|topic| topic.is_running());
+    match prepare_start(context, StartedTopics::AllNew).await {
+        Err(error) if is_copying && is_refusal(&error) => Ok(()),
+        result => result,
+    }
+}
+
+/// Brings the mirror's denials up to date. No error removes one.
 pub(super) async fn sync(context: &MirrorContext) -> Result<(), Error> {
     let host = &context.host;
     let image = host.image();
@@ -106,17 +138,24 @@ pub(super) async fn sync(context: &MirrorContext) -> Result<(), Error> {
     }
 
     let listing = context.shared.inventory.load_full();
-    let is_listed =
-        |topic: &str| listing.as_ref().is_some_and(|listing| listing.topics.contains_key(topic));
-    let changes = match changes(context, &image, is_listed).await {
+    let is_at_source = |topic: &TopicImage| {
+        let listed = listing.as_ref().and_then(|listing| listing.topics.get(&topic.name));
+        listed.is_some_and(|listed| image.may_be_same_topic(topic.id, listed.topic_id))
+    };
+    let changes = match changes(context, &image, is_at_source).await {
         Err(Error::Problem(_)) if has_waiver(host, &image, context.mirror(), waivers::ACLS) => {
             return Ok(());
         }
         changes => changes?,
     };
-    if !changes.is_empty() {
+
+    // A new denial opens nothing, so it is safe even if the source has lost data.
+    let (removals, additions): (Vec<_>, Vec<_>) =
+        changes.into_iter().partition(|change| change.is_removed);
+    record(context, additions).await?;
+    if !removals.is_empty() {
         let _permit = guard::permit_change(context).await?;
-        record(context, changes).await?;
+        record(context, removals).await?;
     }
     Ok(())
 }
@@ -143,7 +182,7 @@ async fn record(context: &MirrorContext, denial_changes: Vec<DenialChange>) -> R
 async fn changes(
     context: &MirrorContext,
     before: &MetadataImage,
-    is_listed: impl Fn(&str) -> bool,
+    is_at_source: impl Fn(&TopicImage) -> bool,
 ) -> Result<Vec<DenialChange>, Error> {
     let mut at_source = match read(context, denials_on_topics()).await {
         Err(Error::Problem(Problem::NoSourceAuthorizer)) => Vec::new(),
@@ -161,7 +200,7 @@ async fn changes(
         }
     }
 
-    Ok(before.denial_changes(context.mirror(), &at_source, is_listed)?)
+    Ok(before.denial_changes(context.mirror(), &at_source, is_at_source)?)
 }
 
 fn denials_on_topics() -> DescribeAclsRequest {

@@ -59,7 +59,7 @@ pub(super) async fn start(
     if new.is_empty() {
         return Ok(Vec::new());
     }
-    Box::pin(denials::prepare_start(context)).await?;
+    Box::pin(denials::prepare_discovery(context)).await?;
     tracing::info!(mirror = context.mirror(), topics = new.len(), "new topics at the source");
     let names = new.iter().map(|(name, _)| (*name).clone()).collect();
     let client = context.client.clone();

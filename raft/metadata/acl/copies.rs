@@ -1,4 +1,4 @@
-//! The ACLs that mirrors copy from their sources.
+//! The ACLs that mirrors copy from their sources, and the denials that they apply from there.
 //!
 //! A mirror deletes only ACLs that it copied, and only if no other mirror has copied them too. An
 //! ACL that a client creates here, before or after a copy, belongs to this cluster. So do the ACLs
@@ -10,20 +10,21 @@ use std::sync::Arc;
 
 use config::schema::split_list;
 use imbl::OrdSet;
-use protocol::ids::TopicName;
+use protocol::ids::{TopicId, TopicName};
 use protocol::messages::create_acls_request::AclCreation;
-use protocol::messages::record_mirror_acls_request::SourceAcl;
+use protocol::messages::record_mirror_acls_request::{DenialChange, SourceAcl};
 use protocol::messages::{RecordMirrorAclsRequest, RecordMirrorAclsResponse};
 
+use super::denials::{addition, bounded};
 use super::image::EVERYONE;
 use super::rules::ACL_INCLUDE;
 use super::{
-    Acl, AclsImage, MirrorAcl, Operation, Operations, Permission, ResourceType, TopicAwaitsAcls,
-    applies_to_any,
+    Acl, AclCaller, AclsImage, MirrorAcl, MirrorDenial, MovedResources, Operation, Operations,
+    Permission, ResourceType, TopicAwaitsAcls, applies_to_any,
 };
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
-use crate::metadata::image::MetadataImage;
+use crate::metadata::image::{MetadataImage, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{MetadataRecord, MirrorDesired, ResourceKind};
 
@@ -147,6 +148,12 @@ impl MetadataImage {
         (stopped, mirrored)
     }
 
+    /// What has moved from a mirror's source to this cluster.
+    pub fn moved_resources<'a>(&'a self, mirror: &'a str) -> MovedResources<'a> {
+        let (topics, _) = self.topics_by_stop(mirror);
+        MovedResources { topics, groups: self.moved_groups(mirror).into_iter().collect() }
+    }
+
     /// Brings a mirror's copies up to date with its source's ACLs, and makes new topics readable.
     /// A request with changes of denials does nothing else.
     ///
@@ -171,36 +178,26 @@ impl MetadataImage {
         let source_acls: BTreeSet<Acl> =
             request.acls.iter().map(Acl::try_from).collect::<Result<_, _>>()?;
         let acls = &self.acls;
-        let (stopped, mirrored) = self.topics_by_stop(&mirror);
         let moved = self.moved_resources(&mirror);
-        let is_of_stopped =
-            |acl: &Acl| applies_to_any(acl, &stopped) && !applies_to_any(acl, &mirrored);
-        // A new permission for a prefix also reaches stopped topics, so the denials that limit it
-        // are copied too. But no existing permission is taken away: a denial may be meant to close
-        // only the source's topic.
-        let existing = Grants::of(acls.iter().filter(|acl| applies_to_any(acl, &stopped)));
-        let new =
-            source_acls.iter().filter(|acl| applies_to_any(acl, &stopped) && !acls.contains(acl));
-        let new = Grants::of(new.filter(|acl| !is_of_stopped(acl)));
-        let added: Vec<_> = source_acls
-            .iter()
-            .filter(|acl| {
-                let copiers: Vec<_> = acls.copiers(acl).collect();
-                let is_local = copiers.is_empty() && acls.contains(acl);
-                let is_exception = new.are_limited_by(acl)
-                    && !existing.are_limited_by(acl)
-                    && acl.principal != EVERYONE;
-                let is_wanted = (!is_of_stopped(acl) || is_exception) && !moved.have_group_of(acl);
-                !is_local && is_wanted && !copiers.contains(&&mirror)
-            })
-            .collect();
         let removed = acls.copied_by(&mirror).filter(|acl| !source_acls.contains(*acl));
         let removed: Vec<_> = removed.filter(|acl| !moved.depend_on(acl)).collect();
-        let bytes = added.iter().chain(&removed).map(|acl| acl.encoded_bytes_max() + mirror.len());
-        if bytes.sum::<usize>() > CHANGES_BYTES_MAX {
+        let remainders = removed.iter().flat_map(|acl| moved.remainder_of(acl));
+        let remainders = remainders.filter(|acl| !acls.contains(acl));
+        let added = self.acls_to_copy(&mirror, &source_acls, &moved).into_iter().cloned();
+
+        let size = |acl: &Acl| acl.encoded_bytes_max() + mirror.len();
+        let mut bytes: usize = removed.iter().copied().map(size).sum();
+        let mut records = Vec::new();
+        for acl in added.chain(remainders) {
+            bytes += size(&acl);
+            if bytes > CHANGES_BYTES_MAX {
+                break;
+            }
+            records.push(claim(&mirror, &acl));
+        }
+        if bytes > CHANGES_BYTES_MAX {
             return invalid(format!("Too many ACLs differ: select fewer with '{ACL_INCLUDE}'."));
         }
-        let mut records: Vec<_> = added.into_iter().map(|acl| claim(&mirror, acl)).collect();
         records.extend(removed.into_iter().map(|acl| match acls.copiers(acl).count() {
             1 => MetadataRecord::RemoveAcl(acl.clone()),
             _ => release(&mirror, acl),
@@ -215,6 +212,43 @@ impl MetadataImage {
             }
         }
         Ok(Decision::new(records, RecordMirrorAclsResponse::default()))
+    }
+
+    /// The source's ACLs that the mirror has yet to claim, unless they are for what has moved.
+    fn acls_to_copy<'a>(
+        &self,
+        mirror: &MirrorName,
+        source_acls: &'a BTreeSet<Acl>,
+        moved: &MovedResources<'_>,
+    ) -> Vec<&'a Acl> {
+        let acls = &self.acls;
+        let (stopped, mirrored) = self.topics_by_stop(mirror);
+        let is_of_stopped =
+            |acl: &Acl| applies_to_any(acl, &stopped) && !applies_to_any(acl, &mirrored);
+        // A new permission for a prefix also reaches stopped topics, so the denials that limit it
+        // are copied too. But no existing permission is taken away: a denial may be meant to close
+        // only the source's topic, or its group.
+        let existing = Grants::of(acls.iter().filter(|acl| applies_to_any(acl, &stopped)));
+        let new =
+            source_acls.iter().filter(|acl| applies_to_any(acl, &stopped) && !acls.contains(acl));
+        let new = Grants::of(new.filter(|acl| !is_of_stopped(acl)));
+        let reaches_moved_group = |acl: &Acl| moved.groups_of(acl).next().is_some();
+        let of_moved_groups = Grants::of(acls.iter().filter(|acl| reaches_moved_group(acl)));
+
+        let wanted = source_acls.iter().filter(|acl| {
+            let copiers: Vec<_> = acls.copiers(acl).collect();
+            let is_local = copiers.is_empty() && acls.contains(acl);
+            let is_exception = new.are_limited_by(acl)
+                && !existing.are_limited_by(acl)
+                && acl.principal != EVERYONE;
+            let locks_out = of_moved_groups.are_limited_by(acl)
+                || (acl.permission == Permission::Deny && acl.principal == EVERYONE);
+            let disturbs_group =
+                moved.have_group_of(acl) || (locks_out && reaches_moved_group(acl));
+            let is_wanted = (!is_of_stopped(acl) || is_exception) && !disturbs_group;
+            !is_local && is_wanted && !copiers.contains(&mirror)
+        });
+        wanted.collect()
     }
 
     /// How many of a source's `omitted` denials may limit the `selected` permissions there.
@@ -237,6 +271,136 @@ impl MetadataImage {
                 && !(acl.operation == Operation::Read && self.applies_denial(mirror, acl))
         });
         missing.count()
+    }
+
+    /// Whether a mirror's source keeps the caller from reading a topic.
+    pub fn is_denied_by_source(&self, caller: AclCaller<'_>, topic: &str) -> bool {
+        if self.denials.is_empty() {
+            return false;
+        }
+        let denials = self.topics.by_name(topic).and_then(|topic| self.denials_for(topic));
+        denials.is_some_and(|denials| denials.has_acl_for(caller, ResourceType::Topic, topic))
+    }
+
+    /// Whether a denial of reading is in force on a mirror's running topics, also as an ACL.
+    pub fn applies_denial(&self, mirror: &str, denial: &Acl) -> bool {
+        let denials = self.denials.of_mirrors.get(mirror);
+        denials.is_some_and(|denials| denials.contains(denial)) || self.acls.implies(denial)
+    }
+
+    /// Whether a stopped topic keeps a denial from its source that no ACL repeats.
+    pub fn keeps_denials(&self, topic: &TopicImage) -> bool {
+        !topic.is_running() && self.denials_on(topic).any(|denial| !self.acls.implies(&denial))
+    }
+
+    /// Whether a stopped topic keeps this denial, as DeleteAcls would report it.
+    pub fn keeps_denial(&self, denial: &Acl) -> bool {
+        let stopped = self.topics.by_name(&denial.name).filter(|topic| !topic.is_running());
+        stopped.is_some_and(|topic| self.denials_on(topic).any(|kept| kept == *denial))
+    }
+
+    fn denials_for(&self, topic: &TopicImage) -> Option<&Arc<AclsImage>> {
+        match &topic.mirror {
+            Some(member) if topic.is_running() => self.denials.of_mirrors.get(&member.mirror),
+            Some(_) | None => self.denials.kept.get(&topic.id),
+        }
+    }
+
+    /// The denials that are in force on a topic, each with the topic's literal name.
+    pub(super) fn denials_on<'a>(
+        &'a self,
+        topic: &'a TopicImage,
+    ) -> impl Iterator<Item = Acl> + 'a {
+        let denials = self.denials_for(topic).into_iter();
+        let applying = denials.flat_map(move |denials| denials.applying_to(&topic.name));
+        applying.map(move |denial| denial.narrowed_to(&topic.name))
+    }
+
+    /// Makes the present denials of a topic's mirror its own. It needs none if this cluster's
+    /// ACLs say the same, so that deleting such an ACL is enough to admit its user.
+    pub(crate) fn keep_denials(&mut self, topic_id: TopicId) {
+        let Some(topic) = self.topics.by_id(topic_id) else { return };
+        let Some(member) = &topic.mirror else { return };
+        let needed = self.denials.of_mirrors.get(&member.mirror).filter(|denials| {
+            let mut applying = denials.applying_to(&topic.name);
+            applying.any(|denial| !self.acls.implies(&denial.narrowed_to(&topic.name)))
+        });
+
+        match needed.cloned() {
+            Some(denials) => self.denials.kept.insert(topic_id, denials),
+            None => self.denials.kept.remove(&topic_id),
+        };
+    }
+
+    /// A topic that was stopped while it waited for its ACLs gets its denials with them.
+    pub(crate) fn replay_topic_awaits_acls(&mut self, record: &TopicAwaitsAcls) {
+        Arc::make_mut(&mut self.acls).set_awaiting(&record.topic, record.mirror.as_ref());
+        let stopped = self.topics.by_name(&record.topic).filter(|topic| !topic.is_running());
+        if let Some(topic_id) = stopped.map(|topic| topic.id)
+            && record.mirror.is_none()
+        {
+            self.keep_denials(topic_id);
+        }
+    }
+
+    /// The changes after which a mirror has the denials of reading among its source's `acls`.
+    /// The copy of a topic that is gone there keeps its denials. Those are often deleted with the
+    /// topic, which does not mean that its records have become public.
+    ///
+    /// # Errors
+    /// There are too many (42).
+    pub fn denial_changes(
+        &self,
+        mirror: &str,
+        acls: &[Acl],
+        is_at_source: impl Fn(&TopicImage) -> bool,
+    ) -> Result<Vec<DenialChange>, Error> {
+        let at_source = bounded(acls.iter().filter_map(Acl::denial_of_reading))?;
+        let present = self.denials.of_mirrors.get(mirror).cloned().unwrap_or_default();
+        let orphans = self.mirror_topics(mirror).filter(|topic| {
+            topic.is_running() && (!is_at_source(topic) || self.is_gone_at_source(topic.id))
+        });
+        let retained = orphans.flat_map(|topic| {
+            let gone = present.applying_to(&topic.name).filter(|acl| !at_source.contains(*acl));
+            gone.map(move |denial| denial.narrowed_to(&topic.name))
+        });
+        let wanted = bounded(at_source.iter().cloned().chain(retained))?;
+
+        let added = wanted.iter().filter(|denial| !present.contains(denial));
+        let removed = present.iter().filter(|denial| !wanted.contains(*denial));
+        let removals = removed.map(|denial| DenialChange { is_removed: true, ..addition(denial) });
+        Ok(added.map(addition).chain(removals).collect())
+    }
+
+    /// Changes a mirror's denials. The request has only differences, so that one which was delayed
+    /// cannot remove what a later one has added.
+    pub(super) fn decide_denial_changes(
+        &self,
+        request: &RecordMirrorAclsRequest,
+    ) -> Result<Decision<RecordMirrorAclsResponse>, Error> {
+        let mirror = self.existing_mirror(&request.mirror)?;
+        if !self.has_mirror_ownership_formats() {
+            let reason = "The denials of a source need level 3 of heliograph.version.".to_owned();
+            return Err(Error::InvalidRequest { reason });
+        }
+
+        let mut after = self.denials.clone();
+        let mut records = Vec::new();
+        for change in &request.denial_changes {
+            let denial = Acl::try_from(change)?;
+            let exists = after.of_mirrors.get(&mirror).is_some_and(|all| all.contains(&denial));
+            if exists == change.is_removed {
+                let mirror = mirror.clone();
+                let record = MirrorDenial { mirror, denial, is_removed: change.is_removed };
+                after.replay_mirror_denial(&record);
+                records.push(MetadataRecord::MirrorDenial(record));
+            }
+        }
+
+        if let Some(denials) = after.of_mirrors.get(&mirror) {
+            bounded(denials.iter().cloned())?;
+        }
+        Ok(Decision::new(records, RecordMirrorAclsResponse::default()))
     }
 
     /// After a change of `mirror.acl.include`: without rules, the mirror's copies belong to this

@@ -26,6 +26,27 @@ fn known_or_any<T>(
     (code != ANY).then(|| known(field, code, decode)).transpose()
 }
 
+/// Returns the test of whether an ACL matches a filter, apart from its name.
+pub(super) fn matcher(filter: &DeleteAclsFilter) -> Result<impl Fn(&Acl) -> bool, Error> {
+    let pattern_type =
+        if filter.pattern_type_filter == MATCH { ANY } else { filter.pattern_type_filter };
+    let pattern_type = known_or_any("pattern type", pattern_type, PatternType::from_code)?;
+    let resource_type =
+        known_or_any("resource type", filter.resource_type_filter, ResourceType::from_code)?;
+    let operation = known_or_any("operation", filter.operation, Operation::from_code)?;
+    let permission =
+        known_or_any("permission type", filter.permission_type, Permission::from_code)?;
+    Ok(move |acl: &Acl| {
+        let is_known_to_kafka = acl.resource_type != ResourceType::ClusterMirror;
+        resource_type.map_or(is_known_to_kafka, |wanted| wanted == acl.resource_type)
+            && pattern_type.is_none_or(|wanted| wanted == acl.pattern_type)
+            && operation.is_none_or(|wanted| wanted == acl.operation)
+            && permission.is_none_or(|wanted| wanted == acl.permission)
+            && filter.principal_filter.as_ref().is_none_or(|wanted| *wanted == acl.principal)
+            && filter.host_filter.as_ref().is_none_or(|wanted| *wanted == acl.host)
+    })
+}
+
 impl AclsImage {
     /// The ACLs that match a filter, sorted.
     ///
@@ -39,22 +60,7 @@ impl AclsImage {
         examined: &mut usize,
     ) -> Result<Vec<&'a Acl>, Error> {
         let is_match_filter = filter.pattern_type_filter == MATCH;
-        let pattern_type = if is_match_filter { ANY } else { filter.pattern_type_filter };
-        let pattern_type = known_or_any("pattern type", pattern_type, PatternType::from_code)?;
-        let resource_type =
-            known_or_any("resource type", filter.resource_type_filter, ResourceType::from_code)?;
-        let operation = known_or_any("operation", filter.operation, Operation::from_code)?;
-        let permission =
-            known_or_any("permission type", filter.permission_type, Permission::from_code)?;
-        let matches = |acl: &&Acl| {
-            let is_known_to_kafka = acl.resource_type != ResourceType::ClusterMirror;
-            resource_type.map_or(is_known_to_kafka, |wanted| wanted == acl.resource_type)
-                && pattern_type.is_none_or(|wanted| wanted == acl.pattern_type)
-                && operation.is_none_or(|wanted| wanted == acl.operation)
-                && permission.is_none_or(|wanted| wanted == acl.permission)
-                && filter.principal_filter.as_ref().is_none_or(|wanted| *wanted == acl.principal)
-                && filter.host_filter.as_ref().is_none_or(|wanted| *wanted == acl.host)
-        };
+        let matches = matcher(filter)?;
 
         let candidates: Box<dyn Iterator<Item = &Acl>> =
             match (&filter.resource_name_filter, &filter.principal_filter) {
@@ -63,7 +69,8 @@ impl AclsImage {
                 (None, Some(principal)) => Box::new(self.of_principal(principal, None)),
                 (None, None) => Box::new(self.iter()),
             };
-        let mut found: Vec<_> = candidates.inspect(|_| *examined += 1).filter(matches).collect();
+        let mut found: Vec<_> =
+            candidates.inspect(|_| *examined += 1).filter(|acl| matches(acl)).collect();
 
         found.sort_unstable();
         found.dedup();

@@ -1,6 +1,7 @@
 //! DescribeAcls, CreateAcls and DeleteAcls (KIP-140) on an image.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use ipnet::IpNet;
 use protocol::messages::create_acls_request::AclCreation;
@@ -13,11 +14,11 @@ use protocol::messages::{
     DescribeAclsRequest, DescribeAclsResponse,
 };
 
-use super::filter::known;
-use super::{Acl, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
+use super::filter::{known, matcher};
+use super::{Acl, CLUSTER_NAME, KeptDenials, Operation, PatternType, Permission, ResourceType};
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
-use crate::metadata::image::{MetadataImage, Owned};
+use crate::metadata::image::{MetadataImage, Owned, TopicImage};
 use crate::metadata::records::MetadataRecord;
 
 /// As in Kafka, one request creates or deletes at most this many ACLs.
@@ -26,6 +27,9 @@ pub(super) const CHANGES_MAX: usize = 10_000;
 /// Once the filters of a request have read this many ACLs, its other filters are refused. A filter
 /// without a name or a principal reads all, and the controller decides nothing else meanwhile.
 const EXAMINED_MAX: usize = 2_000_000;
+
+/// Bounds the denials of sources in a response.
+const LISTED_BYTES_MAX: usize = 32 << 20;
 
 impl MetadataImage {
     /// Lists the ACLs that match the request's filter, grouped by resource pattern.
@@ -95,18 +99,16 @@ impl MetadataImage {
             let found = check_count(request.filters.len())
                 .and_then(|()| check_examined(examined))
                 .and_then(|()| self.acls.matching(filter, &mut examined))
-                .and_then(|found| check_count(count + weight(&found)).map(|()| found))
-                .and_then(|found| check_not_copied(&found).map(|()| found));
+                .and_then(|found| check_not_copied(&found).map(|()| found))
+                .and_then(|found| {
+                    let kept = self.matching_kept_denials(filter, &mut examined)?;
+                    let changes = weight(found.iter().copied().chain(&kept));
+                    check_count(count + changes).map(|()| (found, kept))
+                });
             let (error_code, error_message) = status(&found);
-            // Too many denials must not keep ACLs from being deleted. A topic's name narrows them.
-            let kept = found.as_ref().ok().and_then(|_| {
-                self.matching_denials(filter, |topic| !topic.is_running(), &mut examined).ok()
-            });
-            let kept = kept.unwrap_or_default();
-            let found = found.unwrap_or_default();
+            let (found, kept) = found.unwrap_or_default();
             let all: BTreeSet<&Acl> = found.iter().copied().chain(&kept).collect();
-            let all: Vec<&Acl> = all.into_iter().collect();
-            count += weight(&all);
+            count += weight(all.iter().copied());
             let matching_acls = all.into_iter().map(deletion).collect();
             let result = DeleteAclsFilterResult { error_code, error_message, matching_acls };
             response.filter_results.push(result);
@@ -117,6 +119,71 @@ impl MetadataImage {
         let mut records: Vec<_> = deleted.into_iter().map(MetadataRecord::RemoveAcl).collect();
         records.extend(self.remove_kept_denials(&lifted));
         Decision::new(records, response)
+    }
+
+    /// The denials that match a filter, without those that an ACL repeats.
+    pub(super) fn describe_denials(&self, filter: &DeleteAclsFilter) -> Result<Vec<Acl>, Error> {
+        self.matching_denials(filter, |_, denial| !self.acls.implies(denial), &mut 0)
+    }
+
+    /// The denials of stopped topics that match a filter.
+    fn matching_kept_denials(
+        &self,
+        filter: &DeleteAclsFilter,
+        examined: &mut usize,
+    ) -> Result<Vec<Acl>, Error> {
+        self.matching_denials(filter, |topic, _| !topic.is_running(), examined)
+    }
+
+    /// The selected denials that match a filter, as ACLs with literal names. A pattern gives one
+    /// for each topic, so only those that are returned count towards the limit of their size.
+    pub(super) fn matching_denials(
+        &self,
+        filter: &DeleteAclsFilter,
+        selects: impl Fn(&TopicImage, &Acl) -> bool,
+        examined: &mut usize,
+    ) -> Result<Vec<Acl>, Error> {
+        let too_many = || {
+            let reason = "Too many denials from the sources of mirrors match: name a topic.";
+            Error::InvalidRequest { reason: reason.to_owned() }
+        };
+        if self.denials.is_empty() {
+            return Ok(Vec::new());
+        }
+        let matches = matcher(filter)?;
+        let topics: Vec<&Arc<TopicImage>> = match &filter.resource_name_filter {
+            Some(name) => self.topics.by_name(name).into_iter().collect(),
+            None => self.topics.iter_by_name().collect(),
+        };
+        *examined += topics.len();
+
+        let mut found = BTreeSet::new();
+        let mut bytes = 0;
+        for topic in topics {
+            for denial in self.denials_on(topic) {
+                *examined += 1;
+                if matches(&denial) && selects(topic, &denial) {
+                    bytes += denial.encoded_bytes_max();
+                    found.insert(denial);
+                }
+                if bytes > LISTED_BYTES_MAX || *examined > EXAMINED_MAX {
+                    return Err(too_many());
+                }
+            }
+        }
+        Ok(found.into_iter().collect())
+    }
+
+    /// The records that remove denials, as [`Self::matching_kept_denials`] has found them.
+    fn remove_kept_denials(&self, deleted: &BTreeSet<Acl>) -> Vec<MetadataRecord> {
+        let names: BTreeSet<&str> = deleted.iter().map(|denial| denial.name.as_str()).collect();
+        let topics = names.into_iter().filter_map(|name| self.topics.by_name(name));
+        let records = topics.map(|topic| {
+            let remaining = self.denials_on(topic).filter(|denial| !deleted.contains(denial));
+            let record = KeptDenials { topics: vec![topic.id], denials: remaining.collect() };
+            MetadataRecord::KeptDenials(record)
+        });
+        records.collect()
     }
 }
 
@@ -146,8 +213,8 @@ fn ownership_check(image: &MetadataImage) -> impl Fn(&[&Acl]) -> Result<(), Erro
 
 /// The number of ACLs, with huge ones counted several times, so that the records fit one Raft
 /// entry.
-fn weight(acls: &[&Acl]) -> usize {
-    acls.iter().map(|acl| acl.encoded_bytes_max().div_ceil(512)).sum()
+fn weight<'a>(acls: impl Iterator<Item = &'a Acl>) -> usize {
+    acls.map(|acl| acl.encoded_bytes_max().div_ceil(512)).sum()
 }
 
 fn check_count(count: usize) -> Result<(), Error> {

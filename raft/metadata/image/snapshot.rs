@@ -41,7 +41,8 @@ impl MetadataImage {
         self.push_configs(&mut records);
         self.push_mirrors(&mut records);
         records.extend(self.acls.to_records());
-        records.extend(self.denials.to_records());
+        records.extend(self.denials.mirror_records().map(MetadataRecord::MirrorDenial));
+        records.extend(self.denials.kept_records().into_iter().map(MetadataRecord::KeptDenials));
 
         let responses = self.responses.iter();
         records.extend(

@@ -23,6 +23,7 @@ pub mod rebinding;
 pub mod scope;
 
 mod compaction;
+mod denials;
 mod losses;
 mod plan;
 mod run;

@@ -116,8 +116,12 @@ def test_destination_without_an_authorizer_copies_only_once_that_is_accepted():
         assert "orders" not in admin.run("topics --list")
 
         admin.set("m", "mirror.check.exclude=check:authorizer")
-        admin.run(START)
+        admin.run(START.replace("orders", "orders.*"))
+
+        # A missing topic would hold back the offsets of all groups.
         admin.set("m", "mirror.check.exclude=nobody")
+        User(main, "admin").run("topics --create --topic orders-eu")
+        harness.eventually(lambda: "orders-eu" in admin.run("topics --list"), 40)
         harness.eventually(lambda: "is NOT READY" in admin.run("mirrors --describe --mirror m"))
 
 
@@ -132,7 +136,7 @@ def test_denials_must_be_visible_for_a_start_and_can_be_removed_after_the_stop()
 
         at_source.run(f"acls --add {PERMISSIONS[3]}")
         admin.run(START)
-        admin.run("mirrors --stop --mirror m --topics orders --wait")
+        assert "still cannot read" in admin.run("mirrors --stop --mirror m --topics orders --wait")
         listed = admin.run("acls --list --topic orders")
         assert "Denials from a mirror's source" in listed and "User:shop" in listed
 

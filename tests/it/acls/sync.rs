@@ -191,3 +191,23 @@ async fn denial_of_the_source_applies_from_the_start_along_a_chain_and_after_the
     delete_acls(&destination, "alice").await;
     eventually("alice reads", async || fetch_error(&destination, &alice).await == 0).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn existing_topic_joins_a_mirror_only_once_the_sources_denials_are_known() {
+    let (mut source, destination) = clusters("acl-unknown-denials").await;
+    destination.start_mirroring_in(MIRROR, TOPIC).await;
+    destination.stop_mirroring_in(MIRROR, TOPIC).await;
+    let mut start = crate::mirroring::commands::start("second", TOPIC);
+    start.topics[0].topic_id = destination.any().host.image().topics.id_of(TOPIC).unwrap().0;
+    start.topics[0].num_partitions = 1;
+
+    // This closes the cluster to everyone else. Copying ACLs closes only new topics.
+    grant(&source, "auditor", &[(Cluster, Describe)]).await;
+    destination.create_mirror_named("second", &source.cluster.bootstrap()).await;
+    destination.set(MIRROR_CONFIG, "second", INCLUDE, Some("GROUP")).await;
+    let error = async || destination.call(1, start.clone()).await.error_code;
+    assert_eq!(error().await, 44);
+
+    source.cluster.stop().await;
+    assert_eq!(error().await, 8);
+}

@@ -12,11 +12,11 @@ use tokio::time::timeout;
 use super::{OPTIONAL_TIMEOUT, Purpose, SOURCE_TIMEOUT, StartError, handle};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::Error;
-use crate::mirrors::sync::denials;
+use crate::mirrors::sync::denials::{self, StartedTopics};
 use crate::request::context::RequestContext;
 
-/// Topics that exist here can start while the source is down. They then get the denials that the
-/// mirror has last seen.
+/// Only topics that are already in the mirror can start while the source is down. They then get
+/// the denials that the mirror has last seen.
 pub(super) async fn protect(
     context: &RequestContext,
     request: &StartMirroringRequest,
@@ -25,35 +25,42 @@ pub(super) async fn protect(
     let host = &context.broker.host;
     let image = host.image();
     let mirror = &request.mirror_name;
+    let local = request.topics.iter().map(|topic| image.topics.by_name(&topic.topic_name));
     let local: Vec<_> =
-        request.topics.iter().map(|topic| image.topics.by_name(&topic.topic_name)).collect();
-    let is_repetition =
-        local.iter().all(|topic| topic.is_some_and(|topic| topic.is_active_in(mirror)));
-    if is_repetition || !image.mirror_exists(mirror) || !denials::concerns(host, mirror) {
+        local.filter(|topic| !topic.is_some_and(|topic| topic.is_active_in(mirror))).collect();
+    if local.is_empty() || !image.mirror_exists(mirror) || !denials::concerns(host, mirror) {
         return Ok(());
     }
 
-    let has_new = local.iter().any(Option::is_none);
-    let limit = if has_new { SOURCE_TIMEOUT } else { OPTIONAL_TIMEOUT };
-    let outcome = timeout(limit, Box::pin(query_source(context, mirror, purpose, limit))).await;
-    let Err(error) = outcome.unwrap_or_else(|_| Err(Problem::SourceTimedOut.into())) else {
-        return Ok(());
-    };
-
-    let problem = error.problem();
-    if matches!(problem, Problem::StartNeedsAuthorizer | Problem::StartNeedsDenials { .. }) {
-        Err(StartError::new(ErrorCode::PolicyViolation, problem.to_string()))
-    } else if has_new {
-        let message = format!("the source's ACLs could not be checked, so try again: {problem}");
-        Err(StartError::new(ErrorCode::BrokerNotAvailable, message))
+    let are_members = local.iter().all(|topic| {
+        let member = topic.and_then(|topic| topic.mirror.as_ref());
+        member.is_some_and(|member| member.mirror.as_str() == mirror)
+    });
+    let topics = if local.iter().all(Option::is_none) {
+        StartedTopics::AllNew
     } else {
-        Ok(())
+        StartedTopics::SomeExisting
+    };
+    let limit = if are_members { OPTIONAL_TIMEOUT } else { SOURCE_TIMEOUT };
+    let query = Box::pin(query_source(context, mirror, topics, purpose, limit));
+    let outcome = timeout(limit, query).await;
+
+    match outcome.unwrap_or_else(|_| Err(Problem::SourceTimedOut.into())) {
+        Err(error) if denials::is_refusal(&error) => {
+            Err(StartError::new(ErrorCode::PolicyViolation, error.to_string()))
+        }
+        Err(error) if !are_members => {
+            let message = format!("the source's ACLs could not be checked, so try again: {error}");
+            Err(StartError::new(ErrorCode::BrokerNotAvailable, message))
+        }
+        Ok(()) | Err(_) => Ok(()),
     }
 }
 
 async fn query_source(
     context: &RequestContext,
     mirror: &str,
+    topics: StartedTopics,
     purpose: Purpose,
     limit: Duration,
 ) -> Result<(), Error> {
@@ -63,7 +70,7 @@ async fn query_source(
     let context = MirrorContext { host, shared: Arc::clone(handle.shared()), client };
 
     match purpose {
-        Purpose::Start => denials::prepare_start(&context).await,
-        Purpose::Preview => denials::check_start(&context).await.map(drop),
+        Purpose::Start => denials::prepare_start(&context, topics).await,
+        Purpose::Preview => denials::check_start(&context, topics).await.map(drop),
     }
 }

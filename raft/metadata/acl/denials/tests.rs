@@ -1,15 +1,18 @@
 //! Whom a source's denials reach, and what ends them.
 
 use protocol::ids::{MirrorIncarnation, TopicName};
-use protocol::messages::{DeleteAclsRequest, DescribeAclsRequest};
+use protocol::messages::delete_acls_request::DeleteAclsFilter;
+use protocol::messages::{DeleteAclsRequest, DescribeAclsRequest, RecordMirrorAclsRequest};
 use uuid::Uuid;
 
 use super::*;
+use crate::metadata::acl::{AclCaller, TopicAwaitsAcls};
 use crate::metadata::features::{HELIOGRAPH_VERSION, bootstrap_records};
+use crate::metadata::image::MetadataImage;
 use crate::metadata::mirrors::start::active_state;
 use crate::metadata::records::{
-    ConfigRecord, FeatureLevel, MirrorDesired, MirrorTopicState, RemoveTopic, ResourceKind,
-    TopicRecord,
+    ConfigRecord, FeatureLevel, MetadataRecord, MirrorDesired, MirrorTopicState, RemoveTopic,
+    ResourceKind, TopicRecord,
 };
 
 const MIRROR: &str = "m";
@@ -81,7 +84,10 @@ impl Destination {
     }
 
     fn sync_without(&mut self, deleted_topic: &str, acls: &[Acl]) {
-        let changes = self.0.denial_changes(MIRROR, acls, |topic| topic != deleted_topic).unwrap();
+        let changes = self
+            .0
+            .denial_changes(MIRROR, acls, |topic| topic.name.as_str() != deleted_topic)
+            .unwrap();
         let decision = self.0.decide_denial_changes(&request(changes)).unwrap();
         self.replay(&decision.records);
     }
@@ -254,4 +260,32 @@ fn denials_are_refused_below_level_3_and_beyond_the_limit() {
     destination.replay(&[MetadataRecord::FeatureLevel(level)]);
     let changes = vec![addition(&denial("alice", "orders"))];
     assert!(destination.0.decide_record_mirror_acls(&request(changes)).is_err());
+}
+
+#[test]
+fn denials_that_acls_repeat_do_not_count_towards_the_limit_of_a_listing() {
+    let mut destination = Destination::new();
+    let everywhere = denial(&"u".repeat(30_000), "*");
+    destination.sync(std::slice::from_ref(&everywhere));
+    let mut records = vec![MetadataRecord::Acl(everywhere)];
+    for number in 100..1_300 {
+        let topic_id = TopicId(Uuid::from_u128(number));
+        let name = TopicName::from(format!("t{number}"));
+        let state = active_state(topic_id, &MirrorName::from(MIRROR), MirrorIncarnation(1));
+        records.push(MetadataRecord::Topic(TopicRecord { name, topic_id }));
+        records.push(MetadataRecord::MirrorTopicState(state));
+    }
+    destination.replay(&records);
+
+    let all = DeleteAclsFilter {
+        resource_type_filter: 1,
+        resource_name_filter: None,
+        pattern_type_filter: 1,
+        principal_filter: None,
+        host_filter: None,
+        operation: 1,
+        permission_type: 1,
+    };
+    assert_eq!(destination.0.describe_denials(&all), Ok(Vec::new()));
+    assert!(destination.0.matching_denials(&all, |_, _| true, &mut 0).is_err());
 }

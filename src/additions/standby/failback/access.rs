@@ -11,6 +11,7 @@ use operations::admin::MirrorAdmin;
 use protocol::error_code::ErrorCode;
 
 use super::blocker::{Blocker, Permission};
+use super::denials;
 use super::error::Error;
 use super::options::{AclChoice, FailbackOptions};
 use crate::inventory::{self, has_authorizer, source_has_authorizer};
@@ -36,7 +37,8 @@ pub struct AclDifferences {
     pub missing: Vec<Acl>,
     /// The standby gets these when it follows the source again.
     pub only_at_source: Vec<Acl>,
-    /// Whether the source has ACLs of its own, so that each difference may be a revocation.
+    /// Whether the source has ACLs of its own, so that each difference may be a revocation, or
+    /// lacks a denial that is no ACL on the standby.
     pub needs_consent: bool,
 }
 
@@ -62,9 +64,14 @@ impl MissingAccess {
             return Ok(access);
         }
         let acl_rules = settings.list(ACL_INCLUDE);
+        let applied = denials::of_mirror(admin, mirror).await?;
         if source_has_authorizer(source, &acl_rules).await? == Some(false) {
-            access.is_source_open = !standby.acls(ANY, None, ANY).await?.is_empty();
-        } else if !acl_rules.is_empty() {
+            access.is_source_open =
+                !applied.is_empty() || !standby.acls(ANY, None, ANY).await?.is_empty();
+            return Ok(access);
+        }
+
+        if !acl_rules.is_empty() {
             let own_principal = source.client().username().map(|name| format!("User:{name}"));
             access.acls = AclDifferences::of(
                 &standby.copied_acls(mirror).await?,
@@ -73,6 +80,10 @@ impl MissingAccess {
                 own_principal.as_deref(),
             );
         }
+        // As ACLs, these may close their topics to everybody, so they are never created unasked.
+        let lost_denials = denials::lacking_at(source, applied).await?;
+        access.acls.needs_consent |= !lost_denials.is_empty();
+        access.acls.missing = [lost_denials, access.acls.missing].concat();
         Ok(access)
     }
 

@@ -15,6 +15,7 @@ use mirror::patterns::PatternSet;
 use protocol::error_code::ErrorCode;
 
 use super::access::{MissingAccess, missing_users};
+use super::denials::{self, SourceDenials};
 use crate::backfill::differences::{ChangeSubject, LogDifference};
 use crate::inventory;
 use crate::settings::{ACL_INCLUDE, PROPERTIES_EXCLUDE};
@@ -124,6 +125,17 @@ impl Changes {
         self.others.extend(found.others.into_iter().filter(stays));
     }
 
+    fn account_for(&mut self, denials: SourceDenials) {
+        let stays = |difference: &StandbyDifference| {
+            !matches!(difference, StandbyDifference::AclOnlyAtSource(acl)
+                if denials.enforced.contains(acl) || denials.unenforced.contains(acl))
+        };
+        self.to_choose.retain(stays);
+        self.others.retain(stays);
+        self.to_choose
+            .extend(denials.unenforced.into_iter().map(StandbyDifference::AclOnlyAtSource));
+    }
+
     fn of(
         differences: impl IntoIterator<Item = StandbyDifference>,
         needs_choice: impl Fn(&StandbyDifference) -> bool,
@@ -212,7 +224,11 @@ impl Clusters<'_> {
         };
         let own_principal = source.client().username().map(|name| format!("User:{name}"));
         let own_principal = own_principal.as_deref();
-        Ok(acl_changes(&on_standby, &at_source, copied.as_ref(), own_principal, &self.topics))
+        let mut changes =
+            acl_changes(&on_standby, &at_source, copied.as_ref(), own_principal, &self.topics);
+        let applied = self.standby.source_denials(None).await?;
+        changes.account_for(denials::compare(&applied, &on_standby, &at_source, &self.topics));
+        Ok(changes)
     }
 
     async fn quotas(&self, source: &Admin, mirror: &Properties) -> Result<Changes> {

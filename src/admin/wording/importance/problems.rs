@@ -247,6 +247,7 @@ pub fn of_problem(problem: &Problem) -> Importance {
         | Problem::SettingsNotCompared
         | Problem::DenialsOmitted { .. }
         | Problem::DenialsNotApplied
+        | Problem::DenialsKept
         | Problem::StartNeedsAuthorizer
         | Problem::StartNeedsDenials { .. }
         | Problem::InvalidAclsSkipped { .. }

@@ -76,8 +76,8 @@ codes! {
         TooFewReplicas = "too-few-replicas",
         FullDisksBlockWrites { brokers: List<i32> } = "full-disks-block-writes",
         FullDisksReduceReplicas { brokers: List<i32> } = "full-disks-reduce-replicas",
-        OpenListeners { listeners: List<String> } = "open-listeners",
         UpgradeUnfinished = "upgrade-unfinished",
+        OpenListeners { listeners: List<String> } = "open-listeners",
         CertificatesExpired = "certificates-expired",
         CertificatesExpiring = "certificates-expiring",
         CertificatesUnchecked { brokers: List<i32> } = "certificates-unchecked",
@@ -211,6 +211,7 @@ codes! {
         NoAuthorizer = "no-authorizer",
         StartNeedsAuthorizer = "start-needs-authorizer",
         StartNeedsDenials { cause: Box<Problem> } = "start-needs-denials",
+        DenialsKept = "denials-kept",
         DenialsNotApplied = "denials-not-applied",
         /// `filtered`: the operator has already chosen which ACLs are copied.
         AllowAclsMissing { filtered: bool } = "allow-acls-missing",
