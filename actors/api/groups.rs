@@ -23,6 +23,7 @@ use coordinator::groups::{
     ClientIdentity, DescribeApi, GroupDescription, GroupFilter, topics_of_join,
 };
 use coordinator::{GroupCommand, GroupMachine, GroupResponse, partition_for};
+use mirror::offset_ownership::Ruling;
 use protocol::error_code::ErrorCode;
 use protocol::ids::PartitionIndex;
 use protocol::messages::describe_groups_response::DescribedGroup;
@@ -52,6 +53,9 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The most groups that one command reads. The requests of members pass between two commands.
 const GROUPS_AT_ONCE: usize = 64;
+
+/// First JoinGroup version whose members get their id before they join (KIP-394).
+const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
 
 /// First JoinGroup version with a nullable protocol name.
 const NULL_PROTOCOL_VERSION: i16 = 7;
@@ -150,7 +154,10 @@ fn client_identity(context: &RequestContext) -> ClientIdentity {
 /// Handles a JoinGroup request.
 pub async fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGroupResponse {
     let group_id = request.group_id.clone();
-    let member_id = request.member_id.clone();
+    let mut member_id = request.member_id.clone();
+    let takes_member_id = member_id.is_empty()
+        && request.group_instance_id.is_none()
+        && context.version >= MEMBER_ID_REQUIRED_VERSION;
     let timeout_ms = request.rebalance_timeout_ms.max(request.session_timeout_ms).max(0);
     let rebalance_timeout = Duration::from_millis(u64::from(timeout_ms.unsigned_abs()));
     let delay = context.broker.host.config.groups.initial_rebalance_delay;
@@ -163,8 +170,15 @@ pub async fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGr
 
     let kind = if member_id.is_empty() { JoinKind::New } else { JoinKind::Rejoin };
     let join = Join { group: &group_id, member_id: &member_id, kind, topics: &topics };
-    let joined = match joins::check(context, join).await {
+    let checked = joins::check(context, join).await;
+    let joined = match checked {
         Ok(()) => call_for_member(context, &group_id, command, timeout).await,
+        // The consumer gets its refusal when it comes back with the id.
+        Err(error) if error.code == Ruling::Refuse.code() && takes_member_id => {
+            member_id = format!("refused-{fresh_id}");
+            joins::refuse_member_id(context, &group_id, &member_id);
+            Err(ErrorCode::MemberIdRequired)
+        }
         Err(error) => Err(error.code),
     };
     let code = match joined {

@@ -75,6 +75,20 @@ impl MirroredPartitions for CurrentImage {
             .is_some_and(|mirror| image.owns_group(mirror, group_id, origins.iter().copied()))
     }
 
+    fn keeps_offset(
+        &self,
+        group_id: &str,
+        id: TopicIdPartition,
+        origins: &[(TopicIdPartition, OffsetOrigin)],
+    ) -> bool {
+        if origins.is_empty() {
+            return false;
+        }
+        let image = self.0.image();
+        mirror_of(&image, id.topic_id)
+            .is_some_and(|mirror| image.keeps_offset(mirror, group_id, id, origins))
+    }
+
     fn move_number(&self, group_id: &str, topic_id: TopicId) -> i32 {
         let image = self.0.image();
         mirror_of(&image, topic_id).map_or(0, |mirror| image.group_move(mirror, group_id).number)
@@ -102,8 +116,10 @@ impl MirroredPartitions for CurrentImage {
 
     fn is_guarded(&self, group_id: &str, topic_id: TopicId) -> bool {
         let image = self.0.image();
+        let has_moved = mirror_of(&image, topic_id)
+            .is_some_and(|mirror| image.group_move(mirror, group_id).is_to_destination);
         image.topics.by_id(topic_id).is_some_and(|topic| topic.is_running())
-            && self.0.copied_groups.mirror_of(&image, group_id, topic_id).is_some()
+            && (has_moved || self.0.copied_groups.mirror_of(&image, group_id, topic_id).is_some())
     }
 
     fn last_mirrored(&self, id: TopicIdPartition, now: TimestampMs) -> TimestampMs {

@@ -13,7 +13,7 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::TopicId;
 use protocol::messages::FindCoordinatorRequest;
 use protocol::messages::move_mirror_groups_response::GroupComparison;
-use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use protocol::messages::offset_fetch_response::OffsetFetchResponseTopics;
 use raft::MetadataImage;
 
 use super::MirrorHandle;
@@ -68,14 +68,27 @@ pub(crate) async fn compare_groups(
     let client = mirror.own_client(TIMEOUT).await.ok_or(Problem::Restarting)?;
     let context =
         MirrorContext { host: Arc::clone(host), shared: Arc::clone(mirror.shared()), client };
-    let (comparisons, unlisted) = Box::pin(owners::compare(&context, groups)).await?;
+    let (mut comparisons, shares) = Box::pin(owners::compare(&context, groups)).await?;
 
     // The source's lists leave out the groups that the mirror's user may not see.
-    for group in unlisted {
-        match Box::pin(find_group(host, mirror, &group, false)).await {
-            SourceGroup::Absent => {}
-            SourceGroup::Hidden => return Err(Problem::GroupDenied { group }.into()),
-            SourceGroup::Present | SourceGroup::Silent => {
+    let image = host.image();
+    let mirrored = image.mirror_topics(context.mirror());
+    let topics: BTreeMap<&str, TopicId> = mirrored.map(|topic| (&*topic.name, topic.id)).collect();
+    let ids = image.by_source_id(topics.values().copied());
+    for comparison in &mut comparisons {
+        let group = comparison.group_id.clone();
+        let is_share = shares.contains(&group);
+        match Box::pin(fetch_group(&context.client, &group, is_share, &|_| true)).await? {
+            Ok(found) => {
+                comparison.reads_other_topics = found.iter().any(|topic| {
+                    !topics.contains_key(topic.name.as_str())
+                        && !ids.contains_key(&TopicId(topic.topic_id))
+                        && topic.partitions.iter().any(|commit| commit.committed_offset >= 0)
+                });
+            }
+            Err(SourceGroup::Absent) => {}
+            Err(SourceGroup::Hidden) => return Err(Problem::GroupDenied { group }.into()),
+            Err(SourceGroup::Present | SourceGroup::Silent) => {
                 return Err(Problem::SourceOffsetsIncomplete.into());
             }
         }
@@ -90,9 +103,33 @@ async fn query(
     group: &str,
     is_share: bool,
 ) -> Result<SourceGroup, Error> {
+    let topics: BTreeMap<&str, TopicId> = image
+        .mirror_topics(mirror)
+        .filter(|topic| topic.is_running() && !image.is_gone_at_source(topic.id))
+        .map(|topic| (&*topic.name, topic.id))
+        .collect();
+    let is_wanted = |topic: &str| topics.contains_key(topic);
+    let found = match fetch_group(client, group, is_share, &is_wanted).await? {
+        Ok(found) => found,
+        Err(presence) => return Ok(presence),
+    };
+
+    let ids = image.by_source_id(topics.values().copied());
+    let offsets = groups::mirrored(found, &topics, &ids);
+    Ok(if offsets.is_empty() { SourceGroup::Absent } else { SourceGroup::Present })
+}
+
+/// A group's offsets at the source, or what the source says instead. Of a share group, only those
+/// in the wanted topics are read.
+async fn fetch_group(
+    client: &Client,
+    group: &str,
+    is_share: bool,
+    is_wanted: &(dyn Fn(&str) -> bool + Sync),
+) -> Result<Result<Vec<OffsetFetchResponseTopics>, SourceGroup>, Error> {
     let versions = client.versions(TIMEOUT).await?;
     if is_share && versions.pick(ApiKey::DescribeShareGroupOffsets).is_none() {
-        return Ok(SourceGroup::Absent);
+        return Ok(Err(SourceGroup::Absent));
     }
 
     let request = if versions.pick(ApiKey::FindCoordinator) >= Some(MANY_KEYS_VERSION) {
@@ -106,7 +143,7 @@ async fn query(
         None => (response.error_code, response.node_id),
     };
     if code != 0 {
-        return Ok(presence_after(ErrorCode::from_code(code)));
+        return Ok(Err(presence_after(ErrorCode::from_code(code))));
     }
     // The layout of the next request depends on the versions, which only a connection shows.
     if !client.view().brokers.contains_key(&broker)
@@ -115,38 +152,16 @@ async fn query(
         client.call(broker, metadata_request(Some(&[])), TIMEOUT).await?;
     }
 
-    let topics: BTreeMap<&str, TopicId> = image
-        .mirror_topics(mirror)
-        .filter(|topic| topic.is_running() && !image.is_gone_at_source(topic.id))
-        .map(|topic| (&*topic.name, topic.id))
-        .collect();
     let names = [group.to_owned()];
     let allowance = Allowance::of(client);
     let mut fetched = if is_share {
-        let is_wanted = |topic: &str| topics.contains_key(topic);
-        share_groups::fetch(client, broker, &names, &is_wanted, None, &allowance).await?
+        share_groups::fetch(client, broker, &names, is_wanted, None, &allowance).await?
     } else {
         groups::fetch(client, broker, &names, &|_| true, &allowance).await?
     };
-    Ok(match fetched.pop() {
-        Some(fetched) => interpret(fetched, image, &topics),
-        None => SourceGroup::Silent,
-    })
-}
-
-fn interpret(
-    fetched: OffsetFetchResponseGroup,
-    image: &MetadataImage,
-    topics: &BTreeMap<&str, TopicId>,
-) -> SourceGroup {
+    let Some(fetched) = fetched.pop() else { return Ok(Err(SourceGroup::Silent)) };
     let code = groups::group_code(&fetched);
-    if !code.is_none() {
-        return presence_after(code);
-    }
-
-    let ids = image.by_source_id(topics.values().copied());
-    let offsets = groups::mirrored(fetched.topics, topics, &ids);
-    if offsets.is_empty() { SourceGroup::Absent } else { SourceGroup::Present }
+    Ok(if code.is_none() { Ok(fetched.topics) } else { Err(presence_after(code)) })
 }
 
 /// What an error of the source says about a group.

@@ -17,6 +17,7 @@ pub(super) mod group_settings;
 pub(super) mod groups;
 mod metadata;
 pub(super) mod origins;
+pub(super) mod own_groups;
 pub(super) mod owners;
 mod paused;
 pub(crate) mod rewinds;

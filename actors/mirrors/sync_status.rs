@@ -15,7 +15,7 @@ use super::delayed_settings::DelayedSettings;
 use super::error::Error;
 use super::offsets::changes::OffsetChanges;
 use super::offsets::expiry_state::Expiry;
-use super::offsets::owners::OwnGroups;
+use super::offsets::own_groups::OwnGroups;
 use super::offsets::round_state::Rounds;
 use super::offsets::share_groups::Floors;
 use super::source::allowance::OffsetReservation;

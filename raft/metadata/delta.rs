@@ -99,7 +99,6 @@ impl MetadataDelta {
             | MetadataRecord::ClientQuota(_)
             | MetadataRecord::MirrorQuota(_)
             | MetadataRecord::MirrorStatus(_)
-            | MetadataRecord::MirrorGroupMove(_)
             | MetadataRecord::MirrorTopicLoss(_)
             | MetadataRecord::MirrorPolicyChange(_)
             | MetadataRecord::MirrorSourceEnd(_)
@@ -112,6 +111,9 @@ impl MetadataDelta {
                 self.mirrors.insert(r.mirror.clone());
             }
             MetadataRecord::MirrorStoppedPatterns(r) => {
+                self.mirrors.insert(r.mirror.clone());
+            }
+            MetadataRecord::MirrorGroupMove(r) => {
                 self.mirrors.insert(r.mirror.clone());
             }
             MetadataRecord::MirrorHold(r) => {

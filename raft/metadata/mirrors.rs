@@ -6,13 +6,12 @@
 //! | CreateMirror, DeleteMirror | this file, which also records a source's cluster id |
 //! | StartMirrorTopics | `mirrors/start.rs` |
 //! | StopMirrorTopics, PauseMirrorTopics, ResumeMirrorTopics | `mirrors/stop.rs` |
-//! | MoveMirrorGroups | `mirrors/groups.rs` |
+//! | MoveMirrorGroups | `mirrors/stop.rs` |
 //! | BumpLeaderEpochs, with its `MinLeaderEpoch` | `mirrors/bump_leader_epochs.rs` |
 
 mod bootstrap;
 mod bump_leader_epochs;
 pub(crate) mod exclusions;
-mod groups;
 pub(crate) mod history;
 mod hold;
 mod key_repair;

@@ -68,9 +68,7 @@ pub async fn move_groups(
         let mirror = &request.mirror_name;
         admin::wait_until_seen(host, |image| {
             request.group_ids.iter().all(|group| {
-                let last = image.group_move(mirror, group);
-                let is_new = last.number > before.group_move(mirror, group).number;
-                if request.to_source { is_new } else { last.is_to_destination }
+                image.group_move(mirror, group).number > before.group_move(mirror, group).number
             })
         })
         .await;

@@ -4,63 +4,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use config::MirrorConfig;
-use mirror::offset_ownership::is_clash;
-use mirror::problem::{List, Problem};
+use mirror::offset_ownership::{began_on_destination, is_clash};
 use protocol::ids::{TopicId, TopicIdPartition};
 use protocol::messages::move_mirror_groups_response::GroupComparison;
+use protocol::offset_origin::OffsetOrigin;
 use raft::MetadataImage;
 
 use super::groups::{self, GroupOffsets, ReadPurpose, SourceGroups, SourceOffset};
+use super::own_groups::{LeftBehind, OwnGroups};
 use super::rewinds::local_groups;
 use super::stored::{GROUPS_PER_READ, GroupQuery, LocalReader, StoredOffsets};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::{Error, join_errors};
 use crate::mirrors::source::{CallError, SOURCE_TIMEOUT, check_cluster};
 
-/// The groups that the source has offsets of, although they belong to this cluster.
-#[derive(Clone, Debug, Default)]
-pub(in crate::mirrors) struct OwnGroups {
-    /// Those that have left the source.
-    moved: BTreeSet<String>,
-    /// Those whose name is in use on both clusters, with the topics that they read at the source.
-    clashing: BTreeMap<String, BTreeSet<TopicId>>,
-}
-
-impl OwnGroups {
-    /// What the mirror's description says about its groups. It shows a move at once.
-    pub(in crate::mirrors) fn problems(
-        &self,
-        image: &MetadataImage,
-        mirror: &str,
-    ) -> Vec<Problem> {
-        let mut moved: BTreeSet<String> = image.moved_groups(mirror).into_iter().collect();
-        moved.extend(self.moved.iter().cloned());
-        let moved = List::abbreviated(moved).non_empty();
-
-        let is_copied = |id: TopicId| image.topics.by_id(id).is_some_and(|one| one.is_running());
-        let clash = self.clash(image, mirror, is_copied);
-        clash.into_iter().chain(moved.map(|groups| Problem::GroupsMoved { groups })).collect()
-    }
-
-    /// Names the groups that clash in some topics.
-    pub(super) fn clash(
-        &self,
-        image: &MetadataImage,
-        mirror: &str,
-        is_selected: impl Fn(TopicId) -> bool,
-    ) -> Option<Problem> {
-        let clashing = self.clashing.iter().filter(|(group, topics)| {
-            !image.group_move(mirror, group).is_to_destination
-                && topics.iter().any(|id| is_selected(*id))
-        });
-        let groups = List::abbreviated(clashing.map(|(group, _)| group.clone())).non_empty()?;
-        Some(Problem::GroupsClash { groups })
-    }
-}
-
-/// Takes the groups that belong to this cluster out of the source's, and adds them to `own`.
+/// Takes out of the source's groups what belongs to this cluster, and adds the groups to `own`.
 pub(super) fn remove_own(
     context: &MirrorContext,
+    image_before_read: &MetadataImage,
     groups: &mut GroupOffsets,
     stored: &StoredOffsets,
     shares: &BTreeSet<String>,
@@ -68,42 +29,71 @@ pub(super) fn remove_own(
 ) {
     let image = context.host.image();
     let mirror = context.mirror();
-    let mut changes = context.shared.syncs.offset_changes.lock();
+    let syncs = &context.shared.syncs;
 
     groups.retain(|group, offsets| {
         if !image.owns_group(mirror, group, stored.origins.of(group)) {
             return true;
         }
-
+        for id in offsets.keys() {
+            syncs.offset_changes.lock().forget_group(*id, group);
+        }
         let last_move = image.group_move(mirror, group);
+        // Beside a mirror that is not guarded, applications run on both clusters on purpose.
+        if !stored.is_guarded || last_move != image_before_read.group_move(mirror, group) {
+            return false;
+        }
+
+        let is_share = shares.contains(group);
         let mut clashing = BTreeSet::new();
-        for (id, commit) in offsets.iter() {
-            changes.forget_group(*id, group);
-            let origin = stored.origins.get(group, *id);
-            if is_clash(last_move, origin, commit.offset, shares.contains(group)) {
-                clashing.insert(id.topic_id);
+        if !last_move.is_to_destination {
+            let differing = offsets.iter().filter(|(id, commit)| {
+                is_clash(stored.origins.get(group, **id), commit.offset, is_share)
+            });
+            clashing.extend(differing.map(|(id, _)| id.topic_id));
+        } else if !is_share && !has_begun_here(group, stored) {
+            // A share group's start offsets also follow the source's retention.
+            let earlier = syncs.own_groups.lock().left_behind.get(group).cloned();
+            let mut left = earlier
+                .filter(|left| left.move_number == last_move.number)
+                .unwrap_or(LeftBehind { move_number: last_move.number, offsets: BTreeMap::new() });
+            for (id, commit) in offsets.iter() {
+                if *left.offsets.entry(*id).or_insert(commit.offset) != commit.offset {
+                    clashing.insert(id.topic_id);
+                }
+            }
+            own.left_behind.insert(group.clone(), left);
+
+            if clashing.is_empty() {
+                let origins = &stored.origins;
+                offsets.retain(|id, _| origins.get(group, *id).is_none_or(OffsetOrigin::is_copy));
+                return !offsets.is_empty();
             }
         }
 
-        // Beside a mirror that is not guarded, applications run on both clusters on purpose.
-        if stored.is_guarded && !clashing.is_empty() {
-            own.clashing.insert(group.clone(), clashing);
-        } else if stored.is_guarded && !last_move.is_to_destination {
+        if !clashing.is_empty() {
+            own.clashing.insert(group.clone(), (last_move.number, clashing));
+        } else if !last_move.is_to_destination {
             own.moved.insert(group.clone());
         }
         false
     });
 }
 
+fn has_begun_here(group: &str, stored: &StoredOffsets) -> bool {
+    let origins = stored.origins.of(group).into_iter().map(|(_, origin)| origin);
+    began_on_destination(&origins.collect::<Vec<_>>())
+}
+
 /// Returns the groups in `due` to the source for good. A claim from before the start that gets no
 /// offset of the source yet is stored again as a copy, or it would count after this copy.
 pub(super) fn end_suspended_claims(mirror: &str, stored: &StoredOffsets, due: &mut GroupOffsets) {
-    if !stored.is_guarded {
-        return;
-    }
-
     for (group, due) in due {
         let last_move = stored.image.group_move(mirror, group);
+        if !stored.is_guarded || last_move.is_to_destination {
+            continue;
+        }
+
         for (id, origin) in stored.origins.of(group) {
             let offset = stored.image.stored_offset(mirror, id, origin);
             if offset.is_some_and(|offset| offset.is_suspended_claim(last_move)) {
@@ -116,12 +106,12 @@ pub(super) fn end_suspended_claims(mirror: &str, stored: &StoredOffsets, due: &m
     }
 }
 
-/// Compares groups in the topics that are still copied. Also returns the groups that the source
-/// has not listed. Changes nothing.
+/// Compares groups in the topics that are still copied. Also returns those that are share groups
+/// at the source. Changes nothing.
 pub(in crate::mirrors) async fn compare(
     context: &MirrorContext,
     names: &[String],
-) -> Result<(Vec<GroupComparison>, Vec<String>), Error> {
+) -> Result<(Vec<GroupComparison>, BTreeSet<String>), Error> {
     let image = context.host.image();
     let mirror = context.mirror();
     let topics = image.mirror_topics(mirror);
@@ -154,15 +144,16 @@ pub(in crate::mirrors) async fn compare(
                     .iter()
                     .any(|(_, origin)| origin.is_swapped && origin.is_copy()),
                 offsets_ahead: offsets_ahead(group, &stored, &source, &topics),
+                offsets_behind_namesake: offsets_behind_namesake(group, &stored, &source),
                 commits_missing: commits_missing(group, &stored, &source),
+                reads_other_topics: false,
                 has_moved: image.owns_group(mirror, group, origins),
             });
         }
     }
     join_errors(errors)?;
 
-    let unlisted = names.iter().filter(|name| !source.listed.contains(*name));
-    Ok((comparisons, unlisted.cloned().collect()))
+    Ok((comparisons, source.shares))
 }
 
 async fn read_source(
@@ -214,6 +205,20 @@ fn offsets_ahead(
         }
     }
     ahead
+}
+
+/// How many offsets a group that has begun here would skip at the positions of the source's group.
+fn offsets_behind_namesake(group: &str, stored: &StoredOffsets, source: &SourceGroups) -> i64 {
+    if !has_begun_here(group, stored) {
+        return 0;
+    }
+
+    let mut behind: i64 = 0;
+    for (id, commit) in source.offsets.get(group).into_iter().flatten() {
+        let here = stored.offsets[group].get(id).copied().unwrap_or(0);
+        behind = behind.saturating_add((commit.offset - here).max(0));
+    }
+    behind
 }
 
 /// How many of a group's commits at the source are not the ones here.

@@ -13,12 +13,13 @@ use protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use raft::MetadataImage;
 
 use super::groups::{self, GroupOffsets, ReadPurpose};
+use super::origins::Origins;
 use super::stored::{GROUPS_PER_READ, GroupQuery, LocalReader, StoredOffsets};
 use crate::host::leader_client;
 use crate::mirrors::context::{CALL_TIMEOUT, MirrorContext};
 use crate::mirrors::error::{Error, expect};
 use crate::mirrors::guard;
-use crate::mirrors::source::{CallError, SOURCE_TIMEOUT};
+use crate::mirrors::source::{CallError, SOURCE_TIMEOUT, loops};
 
 /// The existing topics that a mirror's start would affect, and where it would truncate them.
 #[derive(Default)]
@@ -40,6 +41,13 @@ pub(crate) struct Rewind {
 
 /// For each topic, the groups whose offsets a start changes.
 pub(crate) type Rewinds = BTreeMap<TopicId, BTreeMap<String, Rewind>>;
+
+/// What the source has of the topics that start.
+struct AtSource {
+    offsets: Arc<GroupOffsets>,
+    /// The topics that it has mirrored from here, so that its groups have gone on from ours.
+    continued: BTreeSet<TopicId>,
+}
 
 /// Predicts the rewinds by comparing this cluster's offsets with the source's. Changes nothing.
 pub(crate) async fn predict(
@@ -63,25 +71,32 @@ pub(crate) async fn predict(
         if !errors.is_empty() {
             return Err(Problem::LocalOffsetsIncomplete.into());
         }
-        keep_own_commits(&mut stored, start);
+        keep_own_commits(&mut stored, context.mirror(), &image, start);
         if stored.offsets.values().all(BTreeMap::is_empty) {
             continue;
         }
 
         let source = match &source {
             Some(source) => source,
-            None => &*source.insert(source_offsets(context, &image, start).await?),
+            None => &*source.insert(Box::pin(read_source(context, &image, start)).await?),
         };
         add_rewinds(&mut rewinds, context.mirror(), &image, start, &stored, source);
     }
     Ok(rewinds)
 }
 
-/// Keeps the offsets that clients have committed here in the topics that start.
-fn keep_own_commits(stored: &mut StoredOffsets, start: &PlannedStart) {
+/// Keeps the offsets that clients have committed here, and that the start can change.
+fn keep_own_commits(
+    stored: &mut StoredOffsets,
+    mirror: &str,
+    image: &MetadataImage,
+    start: &PlannedStart,
+) {
     for (group, offsets) in &mut stored.offsets {
+        let stays_here = stays_here(mirror, image, start, &stored.origins, group);
         offsets.retain(|id, _| {
             start.topics.contains(&id.topic_id)
+                && (!stays_here || start.truncations.contains_key(id))
                 && stored.origins.get(group, *id).is_some_and(|origin| !origin.is_copy())
         });
     }
@@ -93,11 +108,14 @@ fn add_rewinds(
     image: &MetadataImage,
     start: &PlannedStart,
     stored: &StoredOffsets,
-    source: &GroupOffsets,
+    source: &AtSource,
 ) {
+    let patterns = image.group_patterns(mirror);
     for (group, offsets) in &stored.offsets {
-        let stays_here = stays_here(mirror, image, start, stored, group);
         let is_own = image.owns_group(mirror, group, stored.origins.of(group));
+        let is_selected = patterns.as_ref().is_some_and(|patterns| patterns.matches(group));
+        let stays_here =
+            (is_own && !is_selected) || stays_here(mirror, image, start, &stored.origins, group);
         for (&id, &current) in offsets {
             if image.topics.by_id(id.topic_id).is_none() {
                 continue;
@@ -105,7 +123,7 @@ fn add_rewinds(
 
             let keeps_progress = guard::keeps_progress(image, mirror, stored, group, id);
             let truncated = start.truncations.get(&id).map_or(current, |end| current.min(*end));
-            let at_source = source.get(group).and_then(|offsets| offsets.get(&id));
+            let at_source = source.offsets.get(group).and_then(|offsets| offsets.get(&id));
             let predicted = match at_source.filter(|_| !stays_here) {
                 None => truncated,
                 // The sync keeps any progress that the group made locally during mirroring.
@@ -114,7 +132,9 @@ fn add_rewinds(
                 Some(at_source) => at_source.offset,
             };
 
-            let loses_progress = predicted < truncated || (is_own && predicted > truncated);
+            let skips =
+                is_own && predicted > truncated && !source.continued.contains(&id.topic_id);
+            let loses_progress = predicted < truncated || skips;
             if predicted < current || loses_progress {
                 let by_group = rewinds.entry(id.topic_id).or_default();
                 let rewind = by_group.entry(group.clone()).or_default();
@@ -132,10 +152,10 @@ fn stays_here(
     mirror: &str,
     image: &MetadataImage,
     start: &PlannedStart,
-    stored: &StoredOffsets,
+    origins: &Origins,
     group: &str,
 ) -> bool {
-    let mut origins = stored.origins.of(group);
+    let mut origins = origins.of(group);
     origins.retain(|(id, _)| {
         !start.topics.contains(&id.topic_id)
             || image.topics.by_id(id.topic_id).is_some_and(|topic| topic.is_running())
@@ -174,21 +194,35 @@ async fn list_groups(context: &MirrorContext, node: NodeId) -> Result<Vec<Listed
     }
 }
 
-async fn source_offsets(
+/// A group that the source hides from the mirror is left out, because it is not copied either.
+async fn read_source(
     context: &MirrorContext,
     image: &MetadataImage,
     start: &PlannedStart,
-) -> Result<Arc<GroupOffsets>, Error> {
-    let config = image.mirror_config(context.mirror())?;
-    context.client.refresh(SOURCE_TIMEOUT).await.map_err(CallError::from)?;
+) -> Result<AtSource, Error> {
+    let MirrorContext { host, client, .. } = context;
+    let mut config = image.mirror_config(context.mirror())?;
+    // An exclusion would only put off the loss, unless the group's move is recorded.
+    if image.has_mirror_ownership_formats()
+        && host.copied_groups.is_guarded(image, context.mirror())
+    {
+        config.groups_exclude.clear();
+    }
+
+    client.refresh(SOURCE_TIMEOUT).await.map_err(CallError::from)?;
     let topics = start.topics.iter().filter_map(|id| image.topics.by_id(*id));
     let topics: BTreeMap<&str, TopicId> = topics.map(|topic| (&*topic.name, topic.id)).collect();
-    let source = groups::read(context, image, &config, &topics, ReadPurpose::Comparison).await?;
-    if !source.errors.is_empty() {
-        return Err(Problem::SourceOffsetsIncomplete.into());
-    }
-    if source.is_unconfirmed {
-        return Err(Problem::SourceCoordinatorsHidden.into());
-    }
-    Ok(source.offsets)
+    let offsets =
+        match groups::read(context, image, &config, &topics, ReadPurpose::Comparison).await {
+            Ok(source) if source.errors.len() > source.denied.len() => {
+                return Err(Problem::SourceOffsetsIncomplete.into());
+            }
+            Ok(source) => source.offsets,
+            Err(Error::Problem(Problem::GroupsHidden)) => Arc::default(),
+            Err(error) => return Err(error),
+        };
+
+    let copies = loops::copies_from_here(host, client).await.unwrap_or_default();
+    let continued = copies.iter().filter_map(|copy| topics.get(copy.topic_name.as_str()).copied());
+    Ok(AtSource { offsets, continued: continued.collect() })
 }

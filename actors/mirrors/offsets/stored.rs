@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::groups::SourceOffset;
 use super::origins::Origins;
-use super::owners::OwnGroups;
+use super::own_groups::OwnGroups;
 use super::share_groups;
 use crate::coordinators::{ShardId, ShardKind, locate};
 use crate::host::leader_client;
@@ -118,7 +118,10 @@ impl StoredOffsets {
     pub(super) fn before_local_commit(&self, group: &str, id: TopicIdPartition) -> Option<i64> {
         let origin = self.origins.get(group, id)?;
         let mirror = &self.image.topics.by_id(id.topic_id)?.mirror.as_ref()?.mirror;
-        let is_local = self.is_guarded && self.image.stored_offset(mirror, id, origin)?.is_local();
+        let has_moved = self.image.group_move(mirror, group).is_to_destination;
+        let is_local = self.is_guarded
+            && !has_moved
+            && self.image.stored_offset(mirror, id, origin)?.is_local();
         is_local.then(|| origin.copied_offset.max(crate::mirrors::locate::START))
     }
 }

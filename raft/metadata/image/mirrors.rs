@@ -6,11 +6,15 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use mirror::loss::TopicLoss;
-use mirror::offset_ownership::GroupMove;
+use mirror::offset_ownership::{
+    GroupMove, OffsetPhase, StoredOffset, belongs_to_destination, keeps_offset,
+};
 use mirror::protection::Timeline;
-use protocol::ids::{LeaderEpoch, MirrorIncarnation, TopicId, TopicName};
+use protocol::ids::{LeaderEpoch, MirrorIncarnation, TopicId, TopicIdPartition, TopicName};
+use protocol::offset_origin::OffsetOrigin;
 
-use super::{MetadataImage, TopicImage};
+use super::{MetadataImage, Site, TopicImage};
+use crate::metadata::error::Error;
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
     DeletedMirrorTopics, Listing, MirrorClientsRedirected, MirrorGroupMove, MirrorHold,
@@ -228,6 +232,107 @@ impl MetadataImage {
     pub fn active_topic_count(&self, mirror: &str) -> i32 {
         i32::try_from(self.active_topics(mirror).count())
             .expect("a cluster has fewer than 2^31 topics")
+    }
+
+    /// The last command that has moved a group.
+    pub fn group_move(&self, mirror: &str, group: &str) -> GroupMove {
+        let last = self.mirrors.get(mirror).and_then(|image| image.group_moves.get(group));
+        last.copied().unwrap_or_default()
+    }
+
+    /// The groups that commands have moved to the destination, sorted.
+    pub fn moved_groups(&self, mirror: &str) -> Vec<String> {
+        let image = self.mirrors.get(mirror);
+        let moves = image.into_iter().flat_map(|image| image.group_moves.iter());
+        moves.filter(|(_, last)| last.is_to_destination).map(|(group, _)| group.clone()).collect()
+    }
+
+    /// The number under which a mirror reads a group's offset in a partition.
+    pub fn ownership_number(&self, group: &str, id: TopicIdPartition) -> i32 {
+        let partition = self.topics.partition(id);
+        let truncation = partition.map_or(0, |partition| partition.history.last_truncation());
+        let member = self.topics.by_id(id.topic_id).and_then(|topic| topic.mirror.as_ref());
+        let last_move = member.map(|member| self.group_move(&member.mirror, group));
+        last_move.unwrap_or_default().ownership_number(truncation)
+    }
+
+    /// An offset with the state of its partition; `None` if that is not in the mirror.
+    pub fn stored_offset(
+        &self,
+        mirror: &str,
+        id: TopicIdPartition,
+        origin: OffsetOrigin,
+    ) -> Option<StoredOffset> {
+        let topic = self.topics.by_id(id.topic_id)?;
+        topic.mirror.as_ref().filter(|member| *member.mirror == *mirror)?;
+        let partition = topic.partitions.get(&id.partition)?;
+
+        let phase = if !topic.mirror_role(partition).is_read_only() {
+            OffsetPhase::Stopped
+        } else if partition.history.has_copied_offsets {
+            OffsetPhase::Copied
+        } else {
+            OffsetPhase::Starting
+        };
+        // Without the level, nothing has marked the commits that the source never answered for.
+        let is_provisional = origin.is_provisional || !self.has_mirror_ownership_formats();
+        let origin = OffsetOrigin { is_provisional, ..origin };
+        Some(StoredOffset { origin, stopped_at: partition.history.stopped_at, phase })
+    }
+
+    /// Whether a group with these offsets belongs to the destination in all of a mirror's topics.
+    pub fn owns_group(
+        &self,
+        mirror: &str,
+        group: &str,
+        origins: impl IntoIterator<Item = (TopicIdPartition, OffsetOrigin)>,
+    ) -> bool {
+        belongs_to_destination(self.group_move(mirror, group), &self.own_commits(mirror, origins))
+    }
+
+    /// Whether a copy must not replace a group's offset in a partition. `origins` are those of the
+    /// group's offsets, with the later one last if a partition has two.
+    pub fn keeps_offset(
+        &self,
+        mirror: &str,
+        group: &str,
+        id: TopicIdPartition,
+        origins: &[(TopicIdPartition, OffsetOrigin)],
+    ) -> bool {
+        let last_move = self.group_move(mirror, group);
+        let current = origins.iter().rev().find(|(other, _)| *other == id);
+        let stored = self.own_commits(mirror, origins.iter().copied());
+        keeps_offset(last_move, &stored, current.map(|(_, origin)| *origin))
+    }
+
+    /// The offsets that may be claims.
+    fn own_commits(
+        &self,
+        mirror: &str,
+        origins: impl IntoIterator<Item = (TopicIdPartition, OffsetOrigin)>,
+    ) -> Vec<StoredOffset> {
+        if self.forwards_groups(mirror) {
+            return Vec::new();
+        }
+        let local = origins.into_iter().filter(|(_, origin)| origin.has_local_progress);
+        local.filter_map(|(id, origin)| self.stored_offset(mirror, id, origin)).collect()
+    }
+
+    /// Checks that a mirror may begin to forward commits, which would undo its groups' moves.
+    pub(crate) fn check_no_moved_groups(&self, mirror: &str) -> Result<(), Error> {
+        let Some(group) = self.moved_groups(mirror).into_iter().next() else { return Ok(()) };
+        let reason = format!(
+            "Group '{group}' has moved to the destination of mirror '{mirror}', and forwarding \
+             would give it the source's offsets. First return each such group with kafka-mirrors \
+             --start --groups."
+        );
+        Err(Error::InvalidConfig { reason })
+    }
+
+    /// While a mirror forwards writes, both clusters share each group's offsets at the source, so
+    /// claims do not count.
+    pub(crate) fn forwards_groups(&self, mirror: &str) -> bool {
+        self.mirror_policy(mirror).writes == Site::Source
     }
 
     pub(super) fn replay_source_cluster_id(&mut self, record: &MirrorSourceClusterId) {

@@ -1,14 +1,16 @@
 //! Stop, pause and resume, which change only the desired state of a mirror's topics. Stop works in
 //! every state and queries no other node first: an operator must always be able to fail over.
+//! The move of a group needs no other node either.
 
 use std::collections::BTreeSet;
 
 use protocol::ids::{TopicId, TopicName};
 use protocol::messages::{
-    PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, PreviewMirrorStopRequest,
-    PreviewMirrorStopResponse, ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse,
-    StopMirroringRequest, StopMirroringResponse, pause_mirror_topics_response,
-    resume_mirror_topics_response, stop_mirror_topics_response,
+    MoveMirrorGroupsRequest, MoveMirrorGroupsResponse, PauseMirrorTopicsRequest,
+    PauseMirrorTopicsResponse, PreviewMirrorStopRequest, PreviewMirrorStopResponse,
+    ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse, StopMirroringRequest,
+    StopMirroringResponse, pause_mirror_topics_response, resume_mirror_topics_response,
+    stop_mirror_topics_response,
 };
 
 use super::bootstrap::RedirectTarget;
@@ -17,8 +19,12 @@ use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, MirrorTopic, StopState, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
-use crate::metadata::records::{MetadataRecord, MirrorDesired, MirrorTopicState};
+use crate::metadata::records::{MetadataRecord, MirrorDesired, MirrorGroupMove, MirrorTopicState};
 use crate::metadata::standby;
+
+/// Each group has a record, which stays for as long as its mirror.
+const GROUPS_PER_REQUEST_MAX: usize = 1_000;
+const GROUP_ID_BYTES_MAX: usize = 1_024;
 
 /// The outcome for each topic: its name, and why it was refused.
 type Outcomes = Vec<(String, Result<(), Error>)>;
@@ -169,6 +175,74 @@ impl MetadataImage {
         let mirror_name = mirror.to_string();
         let response = ResumeMirrorTopicsResponse { mirror_name, topics, ..Default::default() };
         Ok(Decision::new(records, response))
+    }
+
+    /// Moves all of the request's groups, or none.
+    ///
+    /// # Errors
+    /// No such mirror (137); the move cannot be recorded, or would have no effect (42).
+    pub fn decide_move_mirror_groups(
+        &self,
+        request: &MoveMirrorGroupsRequest,
+    ) -> Result<Decision<MoveMirrorGroupsResponse>, Error> {
+        let mirror = self.check_group_move(request)?;
+        let is_to_destination = !request.to_source;
+
+        // A repeated move is recorded too. One to the source ends the claims that only the group's
+        // coordinator knows of, and one to the destination settles a clash that has arisen since.
+        let groups: BTreeSet<&String> = request.group_ids.iter().collect();
+        let mut records = Vec::new();
+        for group in groups {
+            let last = self.group_move(&mirror, group);
+            records.push(MetadataRecord::MirrorGroupMove(MirrorGroupMove {
+                mirror: mirror.clone(),
+                group: group.clone(),
+                number: last.next(is_to_destination).number,
+                is_to_destination,
+            }));
+        }
+        Ok(Decision::new(records, MoveMirrorGroupsResponse::default()))
+    }
+
+    /// Checks a move of groups, and returns its mirror.
+    ///
+    /// # Errors
+    /// As [`MetadataImage::decide_move_mirror_groups`].
+    pub fn check_group_move(
+        &self,
+        request: &MoveMirrorGroupsRequest,
+    ) -> Result<MirrorName, Error> {
+        let mirror = self.enabled_mirror(&request.mirror_name)?;
+        let groups = &request.group_ids;
+        let patterns = self.group_patterns(&mirror);
+        let left_out = groups
+            .iter()
+            .find(|group| !patterns.as_ref().is_some_and(|patterns| patterns.matches(group)));
+        let is_invalid = |group: &String| !(1..=GROUP_ID_BYTES_MAX).contains(&group.len());
+
+        let reason = if groups.len() > GROUPS_PER_REQUEST_MAX || groups.iter().any(is_invalid) {
+            format!(
+                "Name at most {GROUPS_PER_REQUEST_MAX} groups, with ids of 1 to \
+                 {GROUP_ID_BYTES_MAX} bytes."
+            )
+        } else if !self.has_mirror_ownership_formats() {
+            "Moving a group needs level 3 of heliograph.version. Upgrade that feature with \
+             kafka-features, or add the group to the mirror's mirror.groups.exclude."
+                .to_owned()
+        } else if !request.to_source && self.forwards_groups(&mirror) {
+            format!(
+                "Mirror '{mirror}' forwards commits to its source, so its groups can run on \
+                 either cluster without a move."
+            )
+        } else if let Some(group) = left_out.filter(|_| request.to_source) {
+            format!(
+                "Mirror '{mirror}' would not copy the offsets of group '{group}'. First change \
+                 its mirror.groups.exclude or mirror.groups.include, which moves no group."
+            )
+        } else {
+            return Ok(mirror);
+        };
+        Err(Error::InvalidRequest { reason })
     }
 
     /// Gives each topic the desired state that `decide` returns, once even if it is named twice.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use client::wait::Wait;
 use client::{Error, Result};
 use mirror::problem::Problem;
 use protocol::error_code::ErrorCode;
@@ -22,6 +23,8 @@ use super::wait::WaitOptions;
 pub const QUIET_PERIOD: Duration = Duration::from_secs(6);
 
 const PAUSE: Duration = Duration::from_millis(500);
+/// How long a failback repeats a comparison that fails.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(30);
 const CHECK_TIMEOUT_MS: i32 = 10_000;
 
 /// Groups of one mirror.
@@ -63,23 +66,27 @@ pub async fn preview_return(
     Ok(admin.send(request).await?.comparisons)
 }
 
-/// Whether [`move_to_source`] would or could lose what a group has read on the destination.
+/// Whether [`move_to_source`] would or could make a group repeat or skip records.
 pub fn loses_progress(group: &GroupComparison) -> bool {
-    group.has_moved && (group.offsets_ahead > 0 || group.has_members)
+    group.has_moved
+        && (group.offsets_ahead > 0 || group.offsets_behind_namesake > 0 || group.has_members)
 }
 
 /// Returns the moved groups whose offsets a failback has taken to the source. One that has also
 /// got further in a topic which never failed over stays on the destination.
 pub async fn return_after_failback(admin: &MirrorAdmin, mirror: &str) -> Result<()> {
-    let moved = match preview_return(admin, GroupRequest { mirror, groups: &[] }).await {
+    let compare = || preview_return(admin, GroupRequest { mirror, groups: &[] });
+    let is_settled =
+        |result: &Result<Vec<GroupComparison>>| result.as_ref().err().is_none_or(is_final);
+    let moved = match Wait::new(RETURN_TIMEOUT, PAUSE).until(compare, is_settled).await {
         // While a broker runs an older release, no command can have moved a group.
         Err(Error::NeedsHeliograph(_)) => return Ok(()),
         Err(error) if error.is_unsupported() => return Ok(()),
         compared => compared?,
     };
-    let returned = moved
-        .into_iter()
-        .filter(|group| group.is_swapped && group.is_selected && group.offsets_ahead == 0);
+    let returned = moved.into_iter().filter(|group| {
+        group.is_swapped && group.is_selected && group.offsets_ahead == 0 && !group.has_members
+    });
     let groups: Vec<_> = returned.map(|group| group.group_id).collect();
     if groups.is_empty() {
         return Ok(());
@@ -147,6 +154,13 @@ impl GroupDrain<'_> {
         compared.retain(|group| !group.has_moved);
         if compared.is_empty() {
             return Ok(Vec::new());
+        }
+        if let Some(group) = compared.iter().find(|group| group.reads_other_topics) {
+            return Err(Error::Failed(format!(
+                "On the source, group {} also has offsets in topics that the mirror does not \
+                 copy. Start those topics first, or delete those offsets, or leave out --drain.",
+                group.group_id
+            )));
         }
         let missing: Vec<_> = compared.iter().filter(|group| group.commits_missing > 0).collect();
         if let Some(group) = missing.iter().find(|group| !group.is_selected) {

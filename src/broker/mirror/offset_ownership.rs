@@ -11,7 +11,8 @@
 //! after the source had said that it lacks the group. It is recorded in the origin of that offset,
 //! so it ends when the offset does. Any other commit during mirroring is *provisional*, and the
 //! source's offsets replace it. A command can return a group to the source, and so does the start
-//! of a stopped topic, if the source has the group then.
+//! of a stopped topic, if the source has the group then. All this needs level 3 of
+//! `heliograph.version`; below it, every commit is provisional.
 
 use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;
@@ -142,21 +143,38 @@ pub fn belongs_to_destination(last_move: GroupMove, stored: &[StoredOffset]) -> 
     last_move.is_to_destination || stored.iter().any(|offset| offset.is_claim(last_move))
 }
 
-/// Whether the source's `offset` for a group of the destination shows that a namesake has
-/// run there too. An offset that is still as the mirror last copied it was merely left behind.
-/// `origin` is that of the offset here. Only a move settles a clash, whatever happens afterwards.
+/// Whether the source's `offset` for a group with a claim shows that a namesake has run there too.
+/// An offset that is still as the mirror last copied it was merely left behind. `origin` is that
+/// of the offset here.
 #[must_use]
-pub fn is_clash(
-    last_move: GroupMove,
-    origin: Option<OffsetOrigin>,
-    offset: i64,
-    is_share: bool,
-) -> bool {
-    let is_left_behind = origin.is_some_and(|origin| {
+pub fn is_clash(origin: Option<OffsetOrigin>, offset: i64, is_share: bool) -> bool {
+    !origin.is_some_and(|origin| {
         let may_be_higher = origin.may_be_raised || is_share;
         offset == origin.copied_offset || (may_be_higher && offset < origin.copied_offset)
-    });
-    !last_move.is_to_destination && !is_left_behind
+    })
+}
+
+/// Whether a group with offsets of these origins has begun on the destination, so that the
+/// source's group of that name is another one.
+#[must_use]
+pub fn began_on_destination(origins: &[OffsetOrigin]) -> bool {
+    !origins.is_empty() && origins.iter().all(|origin| origin.copied_offset < 0)
+}
+
+/// Whether a copy must not replace the `current` offset of a group in one partition. A group that
+/// a command has moved takes over each position with its first commit there, so that it still gets
+/// those which it had left at the source.
+#[must_use]
+pub fn keeps_offset(
+    last_move: GroupMove,
+    stored: &[StoredOffset],
+    current: Option<OffsetOrigin>,
+) -> bool {
+    if last_move.is_to_destination {
+        current.is_some_and(|origin| !origin.is_copy())
+    } else {
+        belongs_to_destination(last_move, stored)
+    }
 }
 
 /// A ruling on a change of a group's offsets.

@@ -36,9 +36,9 @@ def test_start_offsets_follow_the_source_and_a_drain_waits_only_for_readers(trip
     for offset, copied in (7, 7), (3, 3), (99, 10):
         assert on_kafka.alter(offset) == 0
         on_standby.wait_start(copied)
-    with on_standby.member():
-        assert on_kafka.alter(5) == 0
-        on_standby.wait_start(5)
+    assert on_standby.idle_heartbeat(0) != 0, "a copied group takes no members"
+    assert on_kafka.alter(5) == 0
+    on_standby.wait_start(5)
     with ShareGroup(trip.kafka, "unrelated", "other").member():
         with on_kafka.member():
             message = assert_drain_waits(trip.cli, "members", *trip.selection(), *DRAIN)

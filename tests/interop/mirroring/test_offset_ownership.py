@@ -428,6 +428,26 @@ def test_group_moves_before_its_topic_and_returns_with_its_progress(mirror, sour
     mirror.advance(40)
 
 
+def test_moved_group_gets_later_topics_and_clashes_if_it_runs_at_the_source_again(mirror, source):
+    later = f"{mirror.name}-later"
+    harness.create_topic(source, later, 1)
+    mirror.write(source, later)
+    confluent.commit(source, mirror.name, later, [7])
+    refusal = mirror.move("--stop", "--drain", "--quiet-period", "1s")
+    assert refusal.returncode == 1 and "does not copy" in refusal.stderr, refusal
+
+    assert mirror.move("--stop").returncode == 0
+    assert_code(0, lambda: mirror.reset(50))
+    mirror.run("--start", "--wait", topic=later)
+    mirror.wait_offsets({0: 7}, topic=later)
+
+    confluent.commit(source, mirror.name, mirror.name, [20])
+    harness.eventually(lambda: "have run on both clusters" in mirror.notes())
+    assert mirror.move("--stop").returncode == 0
+    harness.eventually(lambda: "have run on both clusters" not in mirror.notes())
+    assert mirror.offsets() == {0: 50}
+
+
 @pytest.mark.long
 def test_only_partitions_that_copy_the_group_refuse_it(primary, copy, unique):
     """The group also reads a stopped topic, and one that is mirrored in the other direction."""

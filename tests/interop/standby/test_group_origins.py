@@ -56,6 +56,13 @@ class Group:
 KINDS = [False, pytest.param(True, marks=pytest.mark.long)]
 
 
+def start_with_consent(trip):
+    """Returns the preview and the start, which both rewind groups."""
+    start = [*trip.selection(), "--start"]
+    assert trip.cli.run(*start).returncode == 1
+    return [trip.cli.run(*start, "--discard-local-records", it) for it in ("--dry-run", "--wait")]
+
+
 def test_start_keeps_forwarded_commits_and_names_the_groups_that_it_rewinds(trip, standby):
     trip.mirror(settings=FORWARD)
     idle, moved, drill = groups = [Group(trip, it) for it in ("idle", "moved", "drill")]
@@ -64,7 +71,7 @@ def test_start_keeps_forwarded_commits_and_names_the_groups_that_it_rewinds(trip
     trip.stop()
     moved.commit(standby, 8)
     drill.commit(standby, 9)
-    runs = [trip.cli.run(*trip.selection(), "--start", it) for it in ("--dry-run", "--wait")]
+    runs = start_with_consent(trip)
     drill.wait(standby, 2)
     moved.wait(standby, 7)
     for cluster in (trip.kafka, standby):
@@ -83,7 +90,7 @@ def test_share_group_that_has_consumed_locally_keeps_its_start_offset(trip, stan
     trip.stop()
     moved.commit(standby, 8)
     drill.commit(standby, 9)
-    runs = [trip.cli.run(*trip.selection(), "--start", it) for it in ("--dry-run", "--wait")]
+    runs = start_with_consent(trip)
     drill.wait(standby, 2)
     assert moved.offset(standby) == 8
     for done in runs:

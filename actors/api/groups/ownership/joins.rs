@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use mirror::offset_ownership::{Applicant, Ruling, rule_on_join};
+use mirror::offset_ownership::{Applicant, Ruling, SourceGroup, rule_on_join};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicIdPartition};
 use raft::MetadataImage;
@@ -11,11 +11,12 @@ use raft::MetadataImage;
 use super::{Requester, partitions_of, register_consumer, remove_member};
 use crate::api::groups::GroupError;
 use crate::host::copied_groups::{ConsumerId, JoinObjection};
+use crate::mirrors::group_lookup::find_group;
 use crate::request::context::RequestContext;
 
 /// For how long a consumer goes on waiting after the source has returned, or a drain has ended. A
 /// source that is failing often comes back for a moment.
-const PATIENCE_MS: i64 = 60_000;
+const WAIT_TIMEOUT_MS: i64 = 60_000;
 
 const REFUSAL_MESSAGE: &str = "This group belongs to the source of a mirror. Use another \
     group.id for a trial, or move the group with kafka-mirrors --stop --groups. If its topics \
@@ -86,7 +87,7 @@ async fn rule(context: &RequestContext, join: &Join<'_>) -> Result<Ruling, Error
     let earlier = earlier.filter(|(_, objection)| !objection.topics.is_disjoint(&topics));
     let applicant = match &earlier {
         Some((_, objection)) if objection.ruling == Ruling::Refuse => Applicant::Refused,
-        Some((time, _)) if host.clock.now().0 - time.0 < PATIENCE_MS => Applicant::Patient,
+        Some((time, _)) if host.clock.now().0 - time.0 < WAIT_TIMEOUT_MS => Applicant::Patient,
         _ if matches!(join.kind, JoinKind::Rejoin | JoinKind::Heartbeat) => Applicant::Patient,
         _ => Applicant::New,
     };
@@ -103,10 +104,16 @@ async fn rule(context: &RequestContext, join: &Join<'_>) -> Result<Ruling, Error
     };
     let objections =
         Box::pin(super::check(context, join.group, requester, partitions.clone())).await?;
-    let commits: Vec<Ruling> = partitions
+    let mut commits: Vec<Ruling> = partitions
         .iter()
         .map(|id| objections.get(id).copied().unwrap_or(Ruling::Accept))
         .collect();
+    if applicant == Applicant::New
+        && rule_on_join(applicant, &commits) == Ruling::Refuse
+        && !Box::pin(is_shown_by_source(context, join, partitions[0].topic_id)).await
+    {
+        commits.fill(Ruling::Retry);
+    }
     let ruling = rule_on_join(applicant, &commits);
 
     // Patience counts from the last real reason to wait.
@@ -116,6 +123,30 @@ async fn rule(context: &RequestContext, join: &Join<'_>) -> Result<Ruling, Error
         copied_groups.record_join(join.group, &consumer, objection, host.clock.now());
     }
     Ok(ruling)
+}
+
+/// Commits are also refused if the source rejects the mirror's login or hides the group. That may
+/// be the very failure for which the consumers have moved, so they must not be turned away.
+async fn is_shown_by_source(context: &RequestContext, join: &Join<'_>, topic: TopicId) -> bool {
+    let broker = &context.broker;
+    let image = broker.host.image();
+    let member = image.topics.by_id(topic).and_then(|topic| topic.mirror.as_ref());
+    let Some(handle) = member.and_then(|member| broker.mirrors.get(&member.mirror)) else {
+        return false;
+    };
+    let is_share = join.kind == JoinKind::NewShare;
+    find_group(&broker.host, &handle, join.group, is_share).await == SourceGroup::Present
+}
+
+/// Extends the refusal of a connection to a member id. A classic consumer that is given this id is
+/// recognised after it has reconnected.
+pub(in crate::api::groups) fn refuse_member_id(context: &RequestContext, group: &str, id: &str) {
+    let host = &context.broker.host;
+    let refusal = register_consumer(context)
+        .and_then(|consumer| host.copied_groups.join_objection(&host.image(), group, &consumer));
+    let objection = refusal.map(|(_, objection)| objection);
+    let member = ConsumerId::Member(id.to_owned());
+    host.copied_groups.record_join(group, &member, objection, host.clock.now());
 }
 
 fn are_all_copies(image: &MetadataImage, partitions: &[TopicIdPartition]) -> bool {

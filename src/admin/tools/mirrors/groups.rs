@@ -80,6 +80,9 @@ fn loss(group: &GroupComparison) -> String {
     let name = printable(&group.group_id);
     if group.has_members {
         format!("Group {name} still has members on the destination.")
+    } else if group.offsets_ahead == 0 {
+        let offsets = client::text::plural(group.offsets_behind_namesake, "offset");
+        format!("Group {name} would skip {offsets}, because the source's group is further.")
     } else {
         let offsets = client::text::plural(group.offsets_ahead, "offset");
         format!("Group {name} is {offsets} further on the destination than on the source.")

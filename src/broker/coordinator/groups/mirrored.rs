@@ -90,6 +90,17 @@ pub trait MirroredPartitions: StandbyMetadata + Debug + Send {
         false
     }
 
+    /// Whether a copy must not replace the group's offset in a partition, given the origins of
+    /// what clients have committed for the group.
+    fn keeps_offset(
+        &self,
+        _group_id: &str,
+        _partition: TopicIdPartition,
+        _origins: &[(TopicIdPartition, OffsetOrigin)],
+    ) -> bool {
+        false
+    }
+
     /// The number of the group's last move in the topic's mirror; 0 without one.
     fn move_number(&self, _group_id: &str, _topic_id: TopicId) -> i32 {
         0
@@ -111,7 +122,8 @@ pub trait MirroredPartitions: StandbyMetadata + Debug + Send {
         false
     }
 
-    /// Whether a mirror copies the group's offsets in a topic, and clients cannot change them.
+    /// Whether a copy in a topic can undo no progress of the group's members: clients cannot
+    /// change its offsets, or it has moved here and keeps those that they commit.
     fn is_guarded(&self, _group_id: &str, _topic_id: TopicId) -> bool {
         false
     }

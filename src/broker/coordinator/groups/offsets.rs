@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use protocol::commit_metadata::may_count_offsets;
 use protocol::control::{EndTransactionMarker, TransactionEnd};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, ProducerId, TimestampMs, TopicId, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, ProducerId, TimestampMs, TopicIdPartition};
 use protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
@@ -174,10 +174,11 @@ fn take_copies(cx: &Context<'_>, request: OffsetCommitRequest) -> PendingCommit 
     let local = local_origins(cx, group_id);
     let mut outdated = BTreeSet::new();
     for topic in &request.topics {
-        let is_owned = cx.mirrored.owns_group(group_id, TopicId(topic.topic_id), &local);
         for copy in &topic.partitions {
             let id = partition_id(topic.topic_id, copy.partition_index);
-            if is_owned || cx.mirrored.refuses_copy(group_id, id, copy.truncation) {
+            if cx.mirrored.refuses_copy(group_id, id, copy.truncation)
+                || cx.mirrored.keeps_offset(group_id, id, &local)
+            {
                 outdated.insert(id);
             }
         }
@@ -188,11 +189,11 @@ fn take_copies(cx: &Context<'_>, request: OffsetCommitRequest) -> PendingCommit 
     commit
 }
 
-/// The origins of what a group has committed here during mirroring, or is just appending.
+/// The origins of what clients have committed for a group, or are just appending.
 fn local_origins(cx: &Context<'_>, group: &str) -> Vec<(TopicIdPartition, OffsetOrigin)> {
     let mut origins = Vec::new();
     let mut add = |partition: i32, committed: &CommittedOffset| {
-        if committed.origin.has_local_progress {
+        if !committed.origin.is_copy() {
             let current = committed.after_truncations(group, partition, cx.mirrored);
             origins.push((partition_id(committed.topic_id, partition), current.origin));
         }

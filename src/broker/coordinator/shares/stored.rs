@@ -218,11 +218,7 @@ fn origin_after(
             OffsetOrigin { may_be_raised: *is_raised, ..copy }
         }
         ShareOperation::Initialize { start_offset: 0.., .. } | ShareOperation::Write(_) => {
-            // This node does not know what the source has said about the group. So a claim begins
-            // only where the group had no position, which the source could have given it.
-            let had_position = stored.is_some_and(|stored| stored.state().start_offset >= 0);
-            let origin = mirrored.origin_after_commit(&key.group, key.id(), previous);
-            OffsetOrigin { is_provisional: origin.is_provisional && had_position, ..origin }
+            mirrored.origin_after_commit(&key.group, key.id(), previous)
         }
         ShareOperation::Initialize { .. }
         | ShareOperation::Read { .. }

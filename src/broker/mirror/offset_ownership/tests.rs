@@ -60,20 +60,18 @@ fn only_a_consumer_that_can_commit_nowhere_is_kept_out() {
 
 #[test]
 fn offset_that_was_left_behind_at_the_source_is_no_clash() {
-    let never = GroupMove::default();
     let claim = OffsetOrigin::of_copy(10, STOP).after_commit_while_mirrored(STOP);
     let raised = OffsetOrigin { may_be_raised: true, ..claim };
-    let clashes = |origin, is_share| [9, 10, 11].map(|at| is_clash(never, origin, at, is_share));
+    let clashes = |origin, is_share| [9, 10, 11].map(|at| is_clash(origin, at, is_share));
 
     assert_eq!(clashes(Some(claim), false), [true, false, true]);
     assert_eq!(clashes(Some(raised), false), [false, false, true]);
     assert_eq!(clashes(Some(claim), true), [false, false, true]);
     assert_eq!(clashes(None, false), [true; 3]);
-    assert!(!is_clash(never.next(true), None, 11, false));
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Step {
+enum OwnershipStep {
     CommitAtSource,
     /// The source deletes or loses the group.
     LoseAtSource,
@@ -89,17 +87,17 @@ enum Step {
     Restart,
 }
 
-const STEPS: [Step; 10] = [
-    Step::CommitAtSource,
-    Step::LoseAtSource,
-    Step::Commit,
-    Step::Read,
-    Step::Store,
-    Step::StopOrStart,
-    Step::MoveEitherWay,
-    Step::ExcludeOrInclude,
-    Step::CutOrReconnect,
-    Step::Restart,
+const STEPS: [OwnershipStep; 10] = [
+    OwnershipStep::CommitAtSource,
+    OwnershipStep::LoseAtSource,
+    OwnershipStep::Commit,
+    OwnershipStep::Read,
+    OwnershipStep::Store,
+    OwnershipStep::StopOrStart,
+    OwnershipStep::MoveEitherWay,
+    OwnershipStep::ExcludeOrInclude,
+    OwnershipStep::CutOrReconnect,
+    OwnershipStep::Restart,
 ];
 
 /// A copy on its way to the coordinator.
@@ -151,22 +149,22 @@ impl Clusters {
     }
 
     /// Takes a step, and returns a broken rule if there is one.
-    fn take(&mut self, step: Step) -> Result<(), &'static str> {
+    fn take(&mut self, step: OwnershipStep) -> Result<(), &'static str> {
         match step {
-            Step::CommitAtSource => {
+            OwnershipStep::CommitAtSource => {
                 self.commits += 1;
                 self.at_source = Some(self.commits);
             }
-            Step::LoseAtSource => self.at_source = None,
-            Step::Commit => self.commit()?,
-            Step::Read => {
+            OwnershipStep::LoseAtSource => self.at_source = None,
+            OwnershipStep::Commit => self.commit()?,
+            OwnershipStep::Read => {
                 let offset = self.at_source.filter(|_| !self.is_excluded);
                 let number = self.last_move.ownership_number(self.stops);
                 self.in_flight = Some(InFlight { offset, number, is_outdated: false });
             }
-            Step::Store => self.store()?,
-            Step::StopOrStart => self.stop_or_start(),
-            Step::MoveEitherWay => {
+            OwnershipStep::Store => self.store()?,
+            OwnershipStep::StopOrStart => self.stop_or_start(),
+            OwnershipStep::MoveEitherWay => {
                 let is_to_destination = !self.is_expected_here();
                 self.last_move = self.last_move.next(is_to_destination);
                 self.expected =
@@ -174,27 +172,27 @@ impl Clusters {
                 self.last_ruling = None;
                 self.outdate_copy();
             }
-            Step::ExcludeOrInclude => self.is_excluded = !self.is_excluded,
-            Step::CutOrReconnect => self.is_cut = !self.is_cut,
-            Step::Restart => self.last_ruling = None,
+            OwnershipStep::ExcludeOrInclude => self.is_excluded = !self.is_excluded,
+            OwnershipStep::CutOrReconnect => self.is_cut = !self.is_cut,
+            OwnershipStep::Restart => self.last_ruling = None,
         }
 
         let is_here = belongs_to_destination(self.last_move, self.stored().as_slice());
         if is_here == self.is_expected_here() { Ok(()) } else { Err("the owner is wrong") }
     }
 
-    fn is_possible(&self, step: Step) -> bool {
+    fn is_possible(&self, step: OwnershipStep) -> bool {
         match step {
-            Step::LoseAtSource => self.at_source.is_some(),
-            Step::Read => !self.is_cut && self.phase != OffsetPhase::Stopped,
-            Step::Store => self.in_flight.is_some(),
-            Step::Restart => self.last_ruling.is_some(),
-            Step::CommitAtSource
-            | Step::Commit
-            | Step::StopOrStart
-            | Step::MoveEitherWay
-            | Step::ExcludeOrInclude
-            | Step::CutOrReconnect => true,
+            OwnershipStep::LoseAtSource => self.at_source.is_some(),
+            OwnershipStep::Read => !self.is_cut && self.phase != OffsetPhase::Stopped,
+            OwnershipStep::Store => self.in_flight.is_some(),
+            OwnershipStep::Restart => self.last_ruling.is_some(),
+            OwnershipStep::CommitAtSource
+            | OwnershipStep::Commit
+            | OwnershipStep::StopOrStart
+            | OwnershipStep::MoveEitherWay
+            | OwnershipStep::ExcludeOrInclude
+            | OwnershipStep::CutOrReconnect => true,
         }
     }
 
@@ -285,13 +283,16 @@ impl Clusters {
             return Ok(());
         }
 
-        let is_kept = belongs_to_destination(self.last_move, self.stored().as_slice());
+        let current = self.here.map(|(_, origin)| origin);
+        let is_kept = keeps_offset(self.last_move, self.stored().as_slice(), current);
         if let Some(offset) = copy.offset.filter(|_| !is_kept) {
-            if self.is_expected_here() {
+            if self.is_expected_here() && current.is_some_and(|origin| !origin.is_copy()) {
                 return Err("a copy has overwritten the owner's offset");
             }
             self.here = Some((offset, OffsetOrigin::of_copy(offset, self.stopped_at())));
-            self.expected = Expected::NotDestination;
+            if self.expected != Expected::Moved {
+                self.expected = Expected::NotDestination;
+            }
         }
         self.phase = OffsetPhase::Copied;
         if self.expected == Expected::Suspended {
@@ -302,7 +303,7 @@ impl Clusters {
 }
 
 /// Tries every way to go on for `depth` steps, and returns the number of histories.
-fn search(clusters: Clusters, history: &mut Vec<Step>, depth: usize) -> usize {
+fn search(clusters: Clusters, history: &mut Vec<OwnershipStep>, depth: usize) -> usize {
     if depth == 0 {
         return 1;
     }

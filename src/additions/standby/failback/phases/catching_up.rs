@@ -1,7 +1,9 @@
 //! The phase CatchingUp: waits until the standby has the source's records and offsets, and so is
 //! ready for the next failover.
 
+use mirror::problem::Problem;
 use operations::catch_up;
+use operations::groups::return_after_failback;
 
 use super::Phase;
 use crate::create::copying_topics;
@@ -21,6 +23,13 @@ impl CatchingUp {
         run.enter(Phase::CatchingUp);
         let admin = run.admin;
         let mirror = &run.options.mirror;
+        // Every run comes here, also one that repeats a run which has ended after its swap.
+        let problems = run.scope.rows.first().map(|row| &row.mirror_status.problems);
+        let is_move = |problem: &Problem| matches!(problem, Problem::GroupsMoved { .. });
+        if !run.options.is_dry_run && problems.is_some_and(|all| all.iter().any(is_move)) {
+            Box::pin(return_after_failback(admin, mirror)).await?;
+        }
+
         let topics = match self {
             CatchingUp::Topics(topics) => topics,
             CatchingUp::AllTopics => copying_topics(admin, mirror).await?,

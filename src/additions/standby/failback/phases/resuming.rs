@@ -7,8 +7,6 @@ use std::time::Duration;
 use client::admin::TIMEOUT;
 use client::wait::Wait;
 use mirror::MirroringState;
-use mirror::problem::Problem;
-use operations::groups::return_after_failback;
 use operations::request::{TopicRequest, TopicSelector};
 use operations::rows::PartitionRow;
 
@@ -38,11 +36,6 @@ impl Resuming {
             Box::pin(self.restart_mirror(run)).await?;
         } else {
             Box::pin(wait_for_leaders(run, &self.returned_topics)).await?;
-        }
-        let problems = run.scope.rows.first().map(|row| &row.mirror_status.problems);
-        let is_move = |problem: &Problem| matches!(problem, Problem::GroupsMoved { .. });
-        if problems.is_some_and(|problems| problems.iter().any(is_move)) {
-            Box::pin(return_after_failback(run.admin, &run.options.mirror)).await?;
         }
         run.release_applications();
         Ok(match self.returned_topics {
