@@ -18,6 +18,8 @@ use raft::{ExplicitSettings, TopicImage};
 pub struct DelayedSettings {
     /// The new value of each key, and when it was first seen.
     waiting: BTreeMap<String, (String, TimestampMs)>,
+    /// What has left the topic without a policy. The controller may not have stored that.
+    policy_change: Option<PolicyChange>,
     /// The topic's last stop at that time. A later one drops them.
     stopped_at: Option<TimestampMs>,
 }
@@ -33,8 +35,8 @@ pub(in crate::mirrors) struct Delay<'a> {
     pub(in crate::mirrors) now: TimestampMs,
     /// Whether all partitions are MIRRORING.
     pub(in crate::mirrors) is_mirroring: bool,
-    /// Whether the operator of a drain has chosen to apply what waits.
-    pub(in crate::mirrors) is_waived: bool,
+    /// Whether the operator of a drain has chosen to apply this key and value.
+    pub(in crate::mirrors) is_waived: &'a dyn Fn(&str, &str) -> bool,
     /// What has left the topic without a policy, if that is stored.
     pub(in crate::mirrors) policy_change: Option<&'a PolicyChange>,
 }
@@ -51,18 +53,19 @@ impl DelayedSettings {
         let mut earlier = std::mem::take(&mut self.waiting);
         if self.stopped_at.replace(topic.last_stop_time()) != self.stopped_at {
             earlier.clear();
+            self.policy_change = None;
         }
 
-        let mut policy_change = None;
+        let known = self.policy_change.take().or_else(|| delay.policy_change.cloned());
         changes.retain_mut(|AlterableConfig { name, config_operation, value }| {
             let new = value.as_ref().or(delay.defaults.get(name));
             let Some(ours) = delay.ours.get(name) else { return true };
             let Some(new) = new else { return true };
             let is_policy = name == CLEANUP_POLICY;
-            let stored = delay.policy_change.filter(|_| is_policy && ours.is_empty());
+            let stored = known.as_ref().filter(|_| is_policy && ours.is_empty());
             if let Some(stored) = stored {
                 // It is needed until the controller has given the topic a policy.
-                policy_change = Some(stored.clone());
+                self.policy_change = Some(stored.clone());
             }
             let old = stored.map_or(ours, |stored| &stored.former);
             if !keeps_less(name, old, new) {
@@ -71,7 +74,7 @@ impl DelayedSettings {
 
             let seen = earlier.get(name).filter(|(value, _)| value == new);
             let mut seen_at = seen.map_or(delay.now, |(_, seen_at)| *seen_at);
-            if delay.is_waived && delay.is_mirroring {
+            if (delay.is_waived)(name, new) && delay.is_mirroring {
                 // It stays due, so that a sync whose image lacks the change does not undo it.
                 seen_at = TimestampMs(delay.now.0.saturating_sub(delay.delay_ms));
             }
@@ -84,13 +87,14 @@ impl DelayedSettings {
 
             let shared = policy_while_waiting(old, new);
             if shared.is_empty() {
-                policy_change = Some(PolicyChange { former: old.clone(), wanted: new.clone() });
+                self.policy_change =
+                    Some(PolicyChange { former: old.clone(), wanted: new.clone() });
             }
             let is_change = shared != *ours;
             (*config_operation, *value) = (SET, Some(shared));
             is_change
         });
-        policy_change
+        self.policy_change.clone()
     }
 
     /// The changes that wait and are not in force, as `key=value`.
@@ -142,5 +146,43 @@ impl DelayedSettings {
 
     fn is_dropped(&self, topic: &TopicImage) -> bool {
         self.stopped_at != Some(topic.last_stop_time())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::ids::TopicId;
+    use raft::{MetadataImage, MetadataRecord, TopicRecord};
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn former_policy_returns_at_once_even_if_the_controller_has_stored_nothing() {
+        let mut image = MetadataImage::default();
+        let record = TopicRecord { name: "t".into(), topic_id: TopicId(Uuid::from_u128(1)) };
+        image.replay(&MetadataRecord::Topic(record)).unwrap();
+        let topic = image.topics.by_name("t").unwrap();
+        let mut delayed = DelayedSettings::default();
+        let mut next_policy = |ours: &str, theirs: &str| {
+            let name = CLEANUP_POLICY.to_owned();
+            let delay = Delay {
+                ours: &[(name.clone(), ours.to_owned())].into(),
+                defaults: &ExplicitSettings::new(),
+                delay_ms: 1_000,
+                now: TimestampMs(0),
+                is_mirroring: true,
+                is_waived: &|_, _| false,
+                policy_change: None,
+            };
+            let value = Some(theirs.to_owned());
+            let mut changes = vec![AlterableConfig { name, config_operation: SET, value }];
+            delayed.hold_back(topic, &mut changes, &delay);
+            changes.pop().and_then(|change| change.value)
+        };
+
+        assert_eq!(next_policy("compact", "delete").as_deref(), Some(""));
+        assert_eq!(next_policy("", "delete"), None);
+        assert_eq!(next_policy("", "compact").as_deref(), Some("compact"));
     }
 }

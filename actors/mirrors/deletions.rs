@@ -5,9 +5,11 @@
 use std::collections::BTreeMap;
 
 use mirror::patterns::PatternSet;
+use mirror::problem::Problem;
 use protocol::ids::{TopicId, TopicName};
 use protocol::messages::check_mirror_source_request::SourceCheck;
 use protocol::messages::check_mirror_source_response::WaitingDeletion;
+use raft::ResourceKind;
 
 use super::context::MirrorContext;
 use super::error::Error;
@@ -31,13 +33,14 @@ pub(crate) async fn find(
     let mut groups = deleted_groups(context, &is_selected).await?;
 
     let image = context.host.image();
+    let has_lost_data = image.has_lost_data(context.mirror());
     let mut deletions = Vec::new();
     for topic in image.mirror_topics(context.mirror()).filter(|topic| is_selected(&topic.name)) {
-        // An operator who names such a copy has chosen to use it.
-        let is_deleted = image.is_deleted_copy(topic) && !is_named(&topic.name);
+        // A stop includes such a copy if it is named, or if the source has lost data.
+        let is_deleted = image.is_deleted_copy(topic) && !is_named(&topic.name) && !has_lost_data;
         let deletion = WaitingDeletion {
             topic_name: topic.name.to_string(),
-            deleted_id: if is_deleted { topic.id.0 } else { TopicId::ZERO.0 },
+            is_deleted,
             settings: settings.remove(&topic.id).unwrap_or_default(),
             groups: groups.remove(&topic.id).unwrap_or_default(),
         };
@@ -48,19 +51,28 @@ pub(crate) async fn find(
     Ok(deletions)
 }
 
-/// Like [`waiting_settings`], without the changes that the source has taken back since the last
-/// sync.
+/// Reads the source's settings again, and returns those that wait.
 async fn current_settings(
     context: &MirrorContext,
     is_selected: Selection<'_>,
 ) -> Result<BTreeMap<TopicId, Vec<String>>, Error> {
-    if waiting_settings(context, is_selected).is_empty() {
+    let image = context.host.image();
+    let mirror = context.mirror();
+    if config::deletion_delay_ms(image.configs.settings(ResourceKind::Mirror, mirror)) == 0 {
         return Ok(BTreeMap::new());
     }
-    let config = context.host.image().mirror_config(context.mirror())?;
+
+    let config = image.mirror_config(mirror)?;
     let copied = locate::copied_topics(context).await;
-    // After a failure, the earlier findings still hold. The periodic sync reports it.
-    drop(Box::pin(settings::sync(context, &config, &copied, &OffsetSyncReason::Periodic)).await);
+    let synced =
+        Box::pin(settings::sync(context, &config, &copied, &OffsetSyncReason::Periodic)).await;
+    // Other failures, such as a missing permission, would not pass. The stop's summary has them.
+    let mut topics = image.followed_topics(mirror).filter(|topic| is_selected(&topic.name));
+    if let Err(error) = synced
+        && topics.any(|topic| context.shared.syncs.topic(topic.id).has_stale_settings)
+    {
+        return Err(Problem::SettingsCopyFailed { cause: error.problem().into() }.into());
+    }
     Ok(waiting_settings(context, is_selected))
 }
 

@@ -1,13 +1,15 @@
 //! Completes a round trip, for which a mirror must know what its source has copied from here:
 //!
 //! - Once the source mirrors a stopped topic, the topic keeps no more tombstones for that.
-//! - A source that was rebuilt has another cluster id. It is accepted if it has taken over the
+//! - A source that was rebuilt has another cluster id. A start accepts it if it has taken over the
 //!   mirror's topics from here, because it then has the same topics and records.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::MirroringState;
+use mirror::patterns::PatternSet;
 use protocol::messages::describe_mirror_details_response::DescribedMirrorTopic;
 use protocol::messages::record_mirror_status_request::ReturnedTopic;
 use protocol::messages::{RecordMirrorStatusRequest, RecordSourceClusterIdRequest};
@@ -63,26 +65,26 @@ fn has_caught_up(copy: &DescribedMirrorTopic, partitions: usize) -> bool {
         })
 }
 
-/// Makes the cluster `found`, to which a mirror's address now leads, its source if that has taken
-/// over its topics. Returns whether it has. A cluster that still copies them may be a third one.
-pub(crate) async fn accept_rebuilt_source(host: &Arc<Host>, mirror: &str, found: &str) -> bool {
+/// Whether the cluster to which a mirror's address leads has taken over all topics that the mirror
+/// has stopped and does not exclude. One that has only some, or still copies, may be a third one.
+pub(crate) async fn is_source_rebuilt(host: &Host, mirror: &str) -> bool {
     let image = host.image();
     let Ok(config) = image.mirror_config(mirror) else { return false };
-    if !image.has_stopped_all(mirror) {
+    let Ok(excluded) = PatternSet::new(&config.topics_exclude) else { return false };
+    let topics = image.protected_topics(mirror).filter(|topic| !excluded.matches(&topic.name));
+    let topics: BTreeSet<&str> = topics.map(|topic| topic.name.as_str()).collect();
+    if topics.is_empty() || !image.has_stopped_all(mirror) {
         return false;
     }
 
     let client = source::client(host, &config, mirror);
     let copies = loops::copies_from_here(host, &client).await.unwrap_or_default();
-    let has_taken_over = copies.iter().filter(|copy| !loops::is_active(copy)).any(|copy| {
-        let member =
-            image.topics.by_name(&copy.topic_name).and_then(|topic| topic.mirror.as_ref());
-        member.is_some_and(|member| *member.mirror == *mirror)
-    });
-    if !has_taken_over {
-        return false;
-    }
+    let stopped = copies.iter().filter(|copy| !loops::is_active(copy));
+    topics.is_subset(&stopped.map(|copy| copy.topic_name.as_str()).collect())
+}
 
+/// Makes the cluster `found` the source of a mirror. Returns whether that has worked.
+pub(crate) async fn accept_rebuilt_source(host: &Arc<Host>, mirror: &str, found: &str) -> bool {
     tracing::info!(mirror, cluster_id = found, "the source was rebuilt from this cluster");
     let request = RecordSourceClusterIdRequest {
         mirror: mirror.to_owned(),

@@ -93,7 +93,7 @@ pub(super) async fn sync(
                 delay_ms,
                 now: context.host.clock.now(),
                 is_mirroring: copied.mirroring.contains(&id),
-                is_waived: purpose.applies_deletions(&name),
+                is_waived: &|key, value| purpose.applies_setting(&name, key, value),
                 policy_change: stored,
             };
             policy_change = status.delayed_settings.hold_back(topic, &mut configs, &delay);
@@ -128,7 +128,10 @@ fn record_left_out(
         .as_ref()
         .map(|theirs| not_copied(theirs, excluded))
         .map_err(mirror::SourceError::problem);
-    context.shared.syncs.edit_topic(id, |topic| topic.uncopied_settings = Some(left_out));
+    context.shared.syncs.edit_topic(id, |topic| {
+        topic.uncopied_settings = Some(left_out);
+        topic.has_stale_settings = matches!(theirs, Err(mirror::SourceError::Temporary { .. }));
+    });
 }
 
 /// Has the controller store why topics are without a cleanup policy. Each sync tries that again.
@@ -195,6 +198,7 @@ pub(super) fn record_read_failure(context: &MirrorContext, error: &Error) {
     for topic in context.host.image().active_topics(context.mirror()) {
         context.shared.syncs.edit_topic(topic.id, |topic| {
             topic.uncopied_settings.get_or_insert_with(|| Err(error.problem()));
+            topic.has_stale_settings = true;
         });
     }
 }

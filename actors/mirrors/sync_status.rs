@@ -71,6 +71,8 @@ pub struct TopicStatus {
     pub uncopied_settings: Option<Result<ExplicitSettings, Problem>>,
     /// The source's settings that wait for the mirror's deletion delay.
     pub delayed_settings: DelayedSettings,
+    /// Whether the last attempt to read the source's settings has failed in a way that may pass.
+    pub has_stale_settings: bool,
 }
 
 /// The source's offsets that a copy could not commit here, although nothing failed.
@@ -84,6 +86,14 @@ pub struct UncopiedOffsets {
     pub holdup: Option<Problem>,
 }
 
+/// The source's deletions to which the operator of a drain has agreed.
+#[derive(Debug)]
+pub struct AppliedDeletions {
+    /// Each is the name of a topic, a space and `key=value`.
+    pub settings: BTreeSet<String>,
+    pub groups: BTreeSet<String>,
+}
+
 /// Why offsets are copied. It decides which records they wait for, and for how long.
 #[derive(Debug)]
 pub enum OffsetSyncReason {
@@ -92,19 +102,14 @@ pub enum OffsetSyncReason {
     /// An operator waits for topics that were just started.
     Start,
     /// These topics are about to be stopped, so the records of others do not matter.
-    Drain { names: BTreeSet<String>, patterns: PatternSet, applies_deletions: bool },
+    Drain { names: BTreeSet<String>, patterns: PatternSet, applied: AppliedDeletions },
 }
 
 impl OffsetSyncReason {
-    /// Whether the topic is about to be stopped.
-    pub(super) fn drains(&self, topic: &str) -> bool {
-        matches!(self, OffsetSyncReason::Drain { .. }) && self.covers(topic)
-    }
-
-    /// Whether the operator has chosen to apply what the source has deleted in this topic.
-    pub(super) fn applies_deletions(&self, topic: &str) -> bool {
-        matches!(self, OffsetSyncReason::Drain { applies_deletions: true, .. })
-            && self.covers(topic)
+    /// Whether the operator has chosen to apply this setting of a topic without its delay.
+    pub(super) fn applies_setting(&self, topic: &str, key: &str, value: &str) -> bool {
+        let OffsetSyncReason::Drain { applied, .. } = self else { return false };
+        self.covers(topic) && applied.settings.contains(&format!("{topic} {key}={value}"))
     }
 
     pub(super) fn covers(&self, topic: &str) -> bool {

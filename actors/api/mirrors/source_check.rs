@@ -25,7 +25,7 @@ use crate::host::{Host, leader_client};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::deletions;
 use crate::mirrors::source_check::SourceChecker;
-use crate::mirrors::sync_status::{OffsetSyncReason, UncopiedOffsets};
+use crate::mirrors::sync_status::{AppliedDeletions, OffsetSyncReason, UncopiedOffsets};
 use crate::request::access::Denial;
 use crate::request::context::RequestContext;
 
@@ -220,7 +220,10 @@ fn copy_purpose(request: &CopyMirrorOffsetsRequest) -> Result<OffsetSyncReason, 
     Ok(OffsetSyncReason::Drain {
         names: check.topics.iter().cloned().collect(),
         patterns,
-        applies_deletions: check.applies_deletions,
+        applied: AppliedDeletions {
+            settings: check.applied_settings.iter().cloned().collect(),
+            groups: check.applied_groups.iter().cloned().collect(),
+        },
     })
 }
 

@@ -5,6 +5,7 @@
 //! KIP-1279's own tool does. Its patterns are then stored but not resolved again, and its
 //! partition counts are compared with the source's.
 
+mod listing;
 mod permissions;
 mod position;
 mod rewinds;
@@ -38,7 +39,6 @@ use crate::error::Error;
 use crate::host::controller_client::{self, ForwardingInfo};
 use crate::host::peers::typed_response;
 use crate::mirrors::MirrorHandle;
-use crate::mirrors::round_trip::accept_rebuilt_source;
 use crate::mirrors::source::loops;
 use crate::mirrors::source::scan::TopicListing;
 use crate::mirrors::start_parts::parts;
@@ -156,7 +156,8 @@ async fn try_start(
     } else {
         retry::LocalRecords::Keep
     };
-    let Prepared { mut request, settings, refused } = prepare(context, request).await?;
+    let Prepared { mut request, settings, refused } =
+        prepare(context, request, Purpose::Start).await?;
     let ranges =
         Box::pin(StartRanges::find(context, &request, &settings.compacted, Sizes::Skip)).await?;
     request.copy_starts = ranges.copy_starts();
@@ -190,7 +191,8 @@ async fn try_preview(
     context: &RequestContext,
     preview: &PreviewMirrorStartRequest,
 ) -> Result<Vec<StartPreview>, StartError> {
-    let Prepared { mut request, settings, refused } = prepare(context, preview.to_start()).await?;
+    let Prepared { mut request, settings, refused } =
+        prepare(context, preview.to_start(), Purpose::Preview).await?;
     let sizes = if preview.estimate_sizes { Sizes::Estimate } else { Sizes::Skip };
     let ranges =
         Box::pin(StartRanges::find(context, &request, &settings.compacted, sizes)).await?;
@@ -269,6 +271,7 @@ async fn forward(
 async fn prepare(
     context: &RequestContext,
     mut request: StartMirroringRequest,
+    purpose: Purpose,
 ) -> Result<Prepared, StartError> {
     let image = context.broker.host.image();
     let patterns = patterns(&image, &request)?;
@@ -279,7 +282,7 @@ async fn prepare(
     let resolve_patterns =
         !request.include_patterns.is_empty() && (request.topics.is_empty() || unresolved);
     let mut refused = Vec::new();
-    if let Some(listing) = list_source(context, &request, resolve_patterns).await? {
+    if let Some(listing) = list_source(context, &request, resolve_patterns, purpose).await? {
         refused = resolve_names(&mut request.topics, &listing);
         if resolve_patterns {
             check_matching(&listing, &patterns)?;
@@ -304,6 +307,7 @@ async fn list_source(
     context: &RequestContext,
     request: &StartMirroringRequest,
     lists_all: bool,
+    purpose: Purpose,
 ) -> Result<Option<TopicListing>, StartError> {
     let image = context.broker.host.image();
     let exists_at_destination = |topic: &StartMirrorTopic| {
@@ -313,24 +317,9 @@ async fn list_source(
     let is_optional = !lists_all
         && request.topics.iter().all(|topic| is_resolved(topic) && exists_at_destination(topic));
     let names = request.topics.iter().map(|topic| TopicName::from(topic.topic_name.as_str()));
-    let names: Option<Vec<_>> = (!lists_all).then(|| names.collect());
+    let names = (!lists_all).then(|| names.collect());
     let timeout = if is_optional { OPTIONAL_TIMEOUT } else { SOURCE_TIMEOUT };
-    let list = async {
-        let mirror = handle(context, &request.mirror_name).await?;
-        let mut listed = mirror.list_topics(names.clone(), timeout).await;
-        if let Err(SourceError::ClusterChanged { found, .. }) = &listed
-            && Box::pin(accept_rebuilt_source(&context.broker.host, &request.mirror_name, found))
-                .await
-        {
-            listed = mirror.list_topics(names.clone(), timeout).await;
-            // The mirror reconnects for the new id, which may have interrupted that request.
-            if listed.is_err() {
-                listed = mirror.list_topics(names, timeout).await;
-            }
-        }
-        listed.map_err(|error| refusal_of(&error))
-    };
-    match list.await {
+    match Box::pin(listing::list(context, &request.mirror_name, names, timeout, purpose)).await {
         Ok(listing) => Ok(Some(listing)),
         Err(_) if is_optional => Ok(None),
         Err(error) => Err(error),

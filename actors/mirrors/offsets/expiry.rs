@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use config::MirrorConfig;
 use mirror::patterns::TopicPatterns;
+use mirror::problem::Problem;
 use net::Client;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicIdPartition};
@@ -126,6 +127,9 @@ async fn check(
 
 /// The copied offsets in the selected topics that the source lacks, of the groups that the mirror
 /// still copies. `scan` has the topics' local ids.
+///
+/// # Errors
+/// It is not certain for each of those groups.
 pub(in crate::mirrors) async fn deleted(
     context: &MirrorContext,
     config: &MirrorConfig,
@@ -134,29 +138,39 @@ pub(in crate::mirrors) async fn deleted(
 ) -> Result<Copies, Error> {
     let included = TopicPatterns::new(&config.groups_include, &config.groups_exclude)?;
     let mut deleted = Copies::new();
+    let mut unknown: Vec<Error> = Vec::new();
     let visit = |copies: Copies, at_source: &GroupOffsets| {
-        for (group, mut origins) in copies {
-            let Some(source_offsets) = at_source.get(&group) else { continue };
+        for (group, mut origins) in copies.into_iter().filter(|(name, _)| included.matches(name)) {
+            let Some(source_offsets) = at_source.get(&group) else {
+                let message = "the source has not returned the group's offsets".to_owned();
+                unknown.push(Problem::ItemRefused { item: group, message }.into());
+                continue;
+            };
             origins.retain(|id, _| !source_offsets.contains_key(id));
-            if !origins.is_empty() && included.matches(&group) {
+            if !origins.is_empty() {
                 deleted.insert(group, origins);
             }
         }
     };
-    join_errors(compare(context, config, scan, is_selected, visit).await?)?;
+    let errors = compare(context, config, scan, is_selected, visit).await?;
+    join_errors([errors, unknown].concat())?;
     Ok(deleted)
 }
 
-/// Removes those offsets, in the topics for which the operator of a drain has chosen that.
+/// Removes those offsets, of the groups for which the operator of a drain has chosen that.
 pub(in crate::mirrors) async fn remove_deleted(
     context: &MirrorContext,
     config: &MirrorConfig,
     scan: MetadataScan,
     purpose: &OffsetSyncReason,
 ) -> Result<(), Error> {
+    let OffsetSyncReason::Drain { applied, .. } = purpose else { return Ok(()) };
+    if applied.groups.is_empty() {
+        return Ok(());
+    }
     let scan = scan.with_local_ids(&context.host.image());
-    let deleted =
-        deleted(context, config, &scan, &|topic| purpose.applies_deletions(topic)).await?;
+    let mut deleted = deleted(context, config, &scan, &|topic| purpose.covers(topic)).await?;
+    deleted.retain(|group, _| applied.groups.contains(group));
     if deleted.is_empty() {
         return Ok(());
     }

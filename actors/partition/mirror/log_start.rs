@@ -2,7 +2,8 @@
 //! engine decides when (`src/broker/replica/leader/source_start.rs`).
 //!
 //! The deletions that a drain applies early may be the accident which the delay has kept away. So
-//! each replica keeps those records in files until the delay is over.
+//! the leader keeps those records in files until the delay is over, and so does each follower
+//! whose image already has the stop.
 
 use protocol::ids::{Offset, TimestampMs, TopicId, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::DelayedDeletion;

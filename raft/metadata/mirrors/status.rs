@@ -43,7 +43,7 @@ fn status_records(
     request: &RecordMirrorStatusRequest,
 ) -> Vec<MetadataRecord> {
     if !request.policy_changes.is_empty() || !request.returned_topics.is_empty() {
-        return image.move_records(&mirror, request);
+        return super::moves::move_records(image, &mirror, request);
     }
     if !request.losses.is_empty() {
         return image.loss_records(&mirror, &request.losses);

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::ids::{TopicId, TopicName};
+use protocol::ids::{TimestampMs, TopicId, TopicName};
 use protocol::messages::{
     MoveMirrorGroupsRequest, MoveMirrorGroupsResponse, PauseMirrorTopicsRequest,
     PauseMirrorTopicsResponse, PreviewMirrorStopRequest, PreviewMirrorStopResponse,
@@ -104,6 +104,20 @@ impl MetadataImage {
         self.has_running_topic(mirror).unwrap_or_else(|| {
             self.mirror_config(mirror).is_ok_and(|config| !config.topics_include.is_empty())
         })
+    }
+
+    /// Whether a mirror has topics, and has been asked to stop each of them.
+    pub fn has_stopped_all(&self, mirror: &str) -> bool {
+        let mut topics = self.protected_topics(mirror).peekable();
+        topics.peek().is_some() && topics.all(|topic| !topic.is_running())
+    }
+
+    /// Whether a topic is stopped, and must keep its new tombstones for a failback.
+    pub fn keeps_tombstones(&self, topic_id: TopicId) -> bool {
+        let Some(topic) = self.logs().by_id(topic_id) else { return false };
+        let member = topic.mirror.as_ref().filter(|member| !member.is_returned);
+        let settings = member.and_then(|member| self.configs.mirror(&member.mirror));
+        !topic.is_running() && settings.is_some_and(|settings| config::keeps_tombstones(settings))
     }
 
     /// The results that a stop would have. It writes no record.
@@ -294,6 +308,12 @@ impl MetadataImage {
 }
 
 impl TopicImage {
+    /// When the last of its partitions was stopped; `NONE` if none ever was.
+    pub fn last_stop_time(&self) -> TimestampMs {
+        let stops = self.partitions.values().map(|partition| partition.history.stopped_at);
+        stops.max().unwrap_or(TimestampMs::NONE)
+    }
+
     /// Whether stopping the topic would make one of its partitions writable, or end a backfill.
     pub fn is_opened_by_stop(&self) -> bool {
         let mut stops = self.partitions.values().map(|partition| &partition.stop);

@@ -11,6 +11,8 @@ use mirror::problem::Clusters;
 use operations::admin::MirrorAdmin;
 use operations::check::{self, Verdict};
 use operations::note::Mode;
+use operations::notice::Notice;
+use operations::request::Deletions;
 use operations::stop::{self, Stopped};
 use operations::wait::WaitOptions;
 use serde::{Deserialize, Serialize};
@@ -39,6 +41,10 @@ pub struct StandbyChange {
     /// Fail over even though Kafka still works, or switch over to a standby that is NOT READY.
     #[serde(default)]
     force: bool,
+    /// Whether a switchover applies the source's deletions of groups, and its delayed settings.
+    /// Needed if the dry run has `needs_choice`.
+    #[serde(default)]
+    apply_deletions: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
@@ -62,6 +68,8 @@ pub struct StandbyOutcome {
     ok: bool,
     /// Whether it was refused, and `force` would overrule that. Nothing was changed.
     needs_force: bool,
+    /// Whether a switchover needs `apply_deletions`, for the changes that the lines name.
+    needs_choice: bool,
     /// The most important fact.
     headline: String,
     /// The rest of the text.
@@ -122,7 +130,10 @@ pub async fn change(
     let servers = listener.map(|listener| listener.servers).unwrap_or_default();
     let performing = async {
         let standby = Standby::describe(&admin, &change.name).await?;
-        let takeover = Takeover { admin, standby, servers, is_forced: change.force };
+        let deletions = change
+            .apply_deletions
+            .map(|applies| if applies { Deletions::Apply } else { Deletions::Keep });
+        let takeover = Takeover { admin, standby, deletions, servers, is_forced: change.force };
         Box::pin(takeover.perform(change.action, switchovers)).await
     };
     Ok(Json(within_timeout(Box::pin(performing)).await?))
@@ -132,6 +143,7 @@ pub async fn change(
 pub struct Takeover {
     pub admin: MirrorAdmin,
     pub standby: Standby,
+    pub deletions: Option<Deletions>,
     /// The standby's addresses for clients.
     servers: String,
     is_forced: bool,
@@ -229,13 +241,21 @@ impl Takeover {
             }
         };
         let is_allowed = allows_switchover(readiness.verdict, self.is_forced);
+        let mut lines: Vec<Paragraph> =
+            vec![standby::wording::switchover::plan(switchover::TIMEOUT, Clusters::MIRROR).into()];
+        let mut needs_choice = false;
+        if allows_switchover(readiness.verdict, true) && self.deletions.is_none() {
+            let found = stop::deletions::preview(&self.admin, &self.standby.stop_request()).await;
+            needs_choice = !found.is_empty();
+            let notice = Notice::DrainWouldAsk { deletions: wording::drain::deletions(&found) };
+            lines.extend(needs_choice.then(|| Paragraph::from(notice.text(Clusters::MIRROR))));
+        }
         Ok(StandbyOutcome {
             ok: is_allowed,
             needs_force: !is_allowed && switchover_needs_force(readiness.verdict),
             headline: headline.to_owned(),
-            lines: vec![
-                standby::wording::switchover::plan(switchover::TIMEOUT, Clusters::MIRROR).into(),
-            ],
+            needs_choice,
+            lines,
             question: Some(standby::wording::failover::question(
                 &self.standby,
                 &self.servers,
@@ -248,8 +268,8 @@ impl Takeover {
 
     async fn switch_over(self, switchovers: &Switchovers) -> client::Result<StandbyOutcome> {
         let plan = self.plan_switchover().await?;
-        if !plan.ok {
-            return Ok(plan);
+        if !plan.ok || plan.needs_choice {
+            return Ok(StandbyOutcome { ok: false, ..plan });
         }
         Ok(StandbyOutcome {
             switchover_began_ms: Some(switchovers.begin(self)),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use mirror::problem::Clusters;
 use net::task;
+use operations::request::TopicRequest;
 use operations::stop::{self, drain::DrainProgress};
 use operations::wait::WaitOptions;
 use parking_lot::Mutex;
@@ -134,7 +135,8 @@ async fn run(
         cancelled: cancelled.map(drop).boxed(),
     };
     let stopping = WaitOptions::silent(STOP_TIMEOUT);
-    let request = takeover.standby.stop_request();
+    let request =
+        TopicRequest { deletions: takeover.deletions, ..takeover.standby.stop_request() };
     let switching = stop::after_drain(&takeover.admin, &request, None, draining, stopping);
     let outcome = match Box::pin(switching).await {
         Ok(stopped) => takeover.conclude(&stopped),

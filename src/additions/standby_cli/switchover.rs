@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::problem::Clusters;
+use operations::note::Mode;
+use operations::notice::Notice;
 use operations::outcome::OperationError;
 use operations::request::{Deletions, TopicRequest};
 use operations::stop;
@@ -52,8 +54,8 @@ pub struct Arguments {
     /// Move even though the standby is NOT READY
     #[arg(long)]
     force: bool,
-    /// apply or keep: what becomes of topics and groups that were deleted on Kafka, and of its
-    /// delayed settings that keep less [default: refuse if there are any]
+    /// apply or keep: whether Kafka's deletions of groups, and its delayed settings, take effect
+    /// [default: refuse if there are any, or if Kafka has deleted topics]
     #[arg(long, value_name = "CHOICE")]
     deletions: Option<Deletions>,
     #[command(flatten)]
@@ -70,7 +72,7 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
 
 async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let connection = &arguments.connection.connect(dialog.machine()).await?;
-    let mut standby = failover::describe(dialog, connection).await?;
+    let standby = failover::describe(dialog, connection).await?;
     if standby.has_stopped() {
         let stopped = Box::pin(failover::continue_stop(dialog, connection, &standby)).await?;
         let verifying = standby::switchover::verify(&connection.admin, &standby, stopped);
@@ -78,6 +80,8 @@ async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
         return Box::pin(failover::conclude(dialog, connection, &standby, &stopped)).await;
     }
     Box::pin(refuse_unless_ready(dialog, connection, arguments.force)).await?;
+    let request = TopicRequest { deletions: arguments.deletions, ..standby.stop_request() };
+    Box::pin(show_deletions(dialog, connection, &request)).await?;
     dialog.say(&standby::wording::switchover::plan(arguments.timeout, Clusters::STANDBY));
     dialog
         .confirm(&standby::wording::failover::question(
@@ -88,7 +92,6 @@ async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
         .await?;
     let draining = dialog.cancellable(interruptible(arguments.timeout, show_drain));
     let stopping = dialog.cancellable(with_progress("Stopping", Duration::MAX));
-    let request = TopicRequest { deletions: arguments.deletions, ..standby.stop_request() };
     let stop = stop::after_drain(&connection.admin, &request, None, draining, stopping);
     let stopped = Box::pin(failover::unless_blocked(dialog, connection, stop)).await?;
     if stopped.needs_choice() {
@@ -106,10 +109,31 @@ async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
         ));
         return Err(Halt::failed(&lines));
     }
-    if arguments.deletions == Some(Deletions::Apply) {
-        standby.deleted_topics.clear();
+    for notice in wording::notes::notices(&stopped.outcome.notes, Mode::Real) {
+        if matches!(notice, Notice::DeletionsApplied { .. } | Notice::DelayedRecordsDeleted { .. })
+        {
+            dialog.say(&notice.text(Clusters::STANDBY));
+        }
     }
     Box::pin(failover::conclude(dialog, connection, &standby, &stopped)).await
+}
+
+/// Shows what a choice of `--deletions` covers, and refuses if one is missing.
+async fn show_deletions(
+    dialog: &Dialog,
+    connection: &StandbyConnection,
+    request: &TopicRequest<'_>,
+) -> DialogResult {
+    let found = stop::deletions::preview(&connection.admin, request).await;
+    if found.is_empty() {
+        return Ok(());
+    }
+    let deletions = wording::drain::deletions(&found);
+    if request.deletions.is_none() {
+        return Err(Halt::Refused(dialog.record_errors([Notice::DeletionsWait { deletions }])));
+    }
+    dialog.say(&Notice::DrainWouldAsk { deletions }.text(Clusters::STANDBY));
+    Ok(())
 }
 
 /// Says how to exclude the topics and groups whose clients have not left Kafka.

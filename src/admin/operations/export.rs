@@ -109,7 +109,7 @@ pub async fn start(
     on_event: &dyn Fn(ExportEvent<'_>),
 ) -> Result<Report, StartError> {
     let mirror = request.mirror;
-    let previews = admin.preview_start(request).await?;
+    let previews = start::preview_before_start(admin, request).await?;
     if start::is_blocked(&previews, LocalRecordsPolicy::Discard) {
         let outcome = OperationError::Blocked(previews, LocalRecordsPolicy::Discard).into();
         return Ok(Report { outcome, export: None });

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::problem::Problem;
 use protocol::ids::TopicPartition;
+use protocol::messages::check_mirror_source_response::WaitingDeletion;
 
 use super::admin::TopicPreview;
 use super::stop::activity::QuietPeriod;
 use crate::notice::Notice;
+use crate::partitions::PartitionsByTopic;
 
 /// Whether an operation was carried out or only previewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +55,14 @@ pub enum Note {
     SourceAhead(Vec<String>),
     DrainWaited(QuietPeriod),
     ForwardedWritesHeld,
+    /// A drain would need a choice about these.
+    DrainWouldAsk(Vec<WaitingDeletion>),
+    DeletionsApplied(Vec<WaitingDeletion>),
+    /// A drain has deleted these records before their deletion delay was over.
+    DelayedRecordsDeleted {
+        partitions: PartitionsByTopic,
+        records: i64,
+    },
     /// Writes to these partitions were further apart than the drain has waited.
     RareWrites(Vec<TopicPartition>),
     /// Where the bootstrap port leads, or which clients it leaves behind.

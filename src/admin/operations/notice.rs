@@ -85,6 +85,10 @@ codes! {
         RareWrites { partitions: PartitionsByTopic } = "rare-writes",
         WrittenAfterDrain = "written-after-drain",
         DeletionsWait { deletions: List<Notice> } = "deletions-wait",
+        DrainWouldAsk { deletions: List<Notice> } = "drain-would-ask",
+        DeletionsApplied { deletions: List<Notice> } = "deletions-applied",
+        DelayedRecordsDeleted { partitions: PartitionsByTopic, records: i64 }
+            = "delayed-records-deleted",
         DeletedTopics { topics: List<String> } = "deleted-topics",
         DeletedGroups { groups: List<String> } = "deleted-groups",
         WaitingSettings { topics: List<String>, settings: Vec<String> } = "waiting-settings",

@@ -64,8 +64,8 @@ pub enum LocalRecordsPolicy {
     Discard,
 }
 
-/// What a drain does with the topics and groups that the source has deleted, and with its settings
-/// that keep less and still wait for the deletion delay.
+/// What a drain does with the groups that the source has deleted, and with its settings that keep
+/// less and still wait for the deletion delay. The copies of deleted topics stay read-only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deletions {
     /// Clients find the destination as they have left the source.

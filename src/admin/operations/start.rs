@@ -35,11 +35,28 @@ pub async fn if_allowed(
     request: &TopicRequest<'_>,
     policy: LocalRecordsPolicy,
 ) -> Result<StartVerdict> {
-    let previews = admin.preview_start(request).await?;
+    let previews = preview_before_start(admin, request).await?;
     if is_blocked(&previews, policy) {
         return Ok(StartVerdict::Blocked(previews));
     }
     Ok(StartVerdict::Allowed(admin.start(request, policy).await?))
+}
+
+/// The preview for a start that is to follow. Only a start accepts a source that was rebuilt from
+/// this cluster, so a start of no topics comes first if the source is another cluster.
+pub(crate) async fn preview_before_start(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+) -> Result<Vec<TopicPreview>> {
+    let previews = admin.preview_start(request).await;
+    if previews.as_ref().err().and_then(Error::code) != Some(ErrorCode::InconsistentClusterId) {
+        return previews;
+    }
+
+    let none = TopicSelector::default();
+    // If this does not help, the second preview has the reason.
+    drop(admin.start(&TopicRequest::new(request.mirror, &none), LocalRecordsPolicy::Keep).await);
+    admin.preview_start(request).await
 }
 
 /// Like [`if_allowed`], on any cluster, and with notes for the operator on what is discarded.
@@ -51,7 +68,7 @@ pub async fn run(
     if dialect::is_foreign(admin.client()).await? {
         return Box::pin(without_preview(admin, request, policy)).await;
     }
-    let previews = admin.preview_start(request).await?;
+    let previews = preview_before_start(admin, request).await?;
     if is_blocked(&previews, policy) {
         return Ok(OperationError::Blocked(previews, policy).into());
     }

@@ -2,7 +2,7 @@
 //! continues without this client.
 
 pub mod activity;
-mod deletions;
+pub mod deletions;
 mod discovery;
 pub mod drain;
 pub mod groups;
@@ -149,6 +149,7 @@ async fn stop(
     }
     if is_drained {
         outcome.failures.extend(deletions::remaining_records(&before, &description.rows));
+        outcome.notes.extend(deletions::removed_records(&before, &description.rows));
     }
     gaps::add_groups(admin, &mut description.rows).await;
     keep_gap_reasons(&before, &mut description.rows);
@@ -191,6 +192,10 @@ pub async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<
             stopped.readiness = Some(readiness);
         }
         Err(error) => stopped.check_error = Some(error),
+    }
+    if is_alive && stopped.has_running_topics {
+        let found = Box::pin(deletions::preview(admin, request)).await;
+        stopped.outcome.notes.extend((!found.is_empty()).then_some(Note::DrainWouldAsk(found)));
     }
     Ok(stopped)
 }

@@ -8,10 +8,9 @@ use operations::partitions::PartitionsByTopic;
 use operations::stop::activity::{Activity, GroupActivity, PartitionActivity, QuietPeriod};
 use protocol::messages::check_mirror_source_response::WaitingDeletion;
 
-/// Asks what becomes of the source's deletions. The operator decides by these lists, so they are
-/// complete.
-pub fn question(deletions: &[WaitingDeletion]) -> Notice {
-    let deleted = deletions.iter().filter(|deletion| !deletion.deleted_id.is_nil());
+/// Names the source's deletions. The operator decides by these lists, so they are complete.
+pub fn deletions(deletions: &[WaitingDeletion]) -> List<Notice> {
+    let deleted = deletions.iter().filter(|deletion| deletion.is_deleted);
     let topics = List::complete(deleted.map(|deletion| deletion.topic_name.clone())).non_empty();
     let groups = deletions.iter().flat_map(|deletion| deletion.groups.iter().cloned());
     let groups = List::complete(groups.collect::<BTreeSet<_>>()).non_empty();
@@ -26,8 +25,7 @@ pub fn question(deletions: &[WaitingDeletion]) -> Notice {
         topics: List::complete(topics),
         settings: settings.to_vec(),
     });
-    let deletions = List::complete(topics.into_iter().chain(groups).chain(settings));
-    Notice::DeletionsWait { deletions }
+    List::complete(topics.into_iter().chain(groups).chain(settings))
 }
 
 /// Completes "Waiting for".

@@ -65,6 +65,13 @@ fn notice(note: &Note, mode: Mode) -> Option<Notice> {
             Notice::DrainWaited { period: drain::quiet_period(period).into() }
         }
         Note::ForwardedWritesHeld => Notice::ForwardedWritesHeld,
+        Note::DrainWouldAsk(found) => Notice::DrainWouldAsk { deletions: drain::deletions(found) },
+        Note::DeletionsApplied(found) => {
+            Notice::DeletionsApplied { deletions: drain::deletions(found) }
+        }
+        Note::DelayedRecordsDeleted { partitions, records } => {
+            Notice::DelayedRecordsDeleted { partitions: partitions.clone(), records: *records }
+        }
         Note::RareWrites(names) => Notice::RareWrites { partitions: names.iter().collect() },
         Note::Port(notice) => notice.clone(),
     })

@@ -69,7 +69,9 @@ fn notices(error: &OperationError, mirror: &str) -> Vec<Notice> {
             }
         }
         OperationError::BelowMinIsr(partitions) => min_isr::refusal(partitions),
-        OperationError::DeletionsWait(deletions) => drain::question(deletions),
+        OperationError::DeletionsWait(deletions) => {
+            Notice::DeletionsWait { deletions: drain::deletions(deletions) }
+        }
         OperationError::DeletedRecordsRemain(partitions) => {
             Notice::DeletedRecordsRemain { partitions: partitions.clone() }
         }

@@ -7,8 +7,8 @@ import pytest
 from confluent_kafka import OFFSET_END, Consumer, Producer, TopicPartition
 from harness.clients import load
 from harness.clusters import segments
-from harness.clusters.topics import create_topic, delete_records, produce
-from harness.mirroring.mirror_sync import committed, consume
+from harness.clusters.topics import alter, create_topic, delete_records, produce
+from harness.mirroring.mirror_sync import committed, consume, wait_setting
 from harness.protocol import wire
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(180)]
@@ -93,6 +93,32 @@ def test_log_start_follows_deletions_at_the_source(source, destination, cli, uni
         assert (load.read_all(destination.bootstrap, topic, 1)
                 == load.read_all(source.bootstrap, topic, 1))
     assert [row["recordsTruncated"] for row in cli.rows("a-to-b", topic)] == [0], "only followed"
+
+
+@pytest.mark.long
+def test_drain_applies_delayed_deletions_and_asks_about_a_new_policy(source, destination, unique):
+    topic = create_topic(source, unique("delayed"), 1)
+    produce(source, topic, 100)
+    cli = destination.mirrors()
+    cli.create(topic, source.bootstrap, **{"mirror.deletion.delay.ms": 86400000})
+    cli.start(topic, topic)
+    cli.wait_state(topic, topic, "MIRRORING", lag=0)
+    delete_records(source, topic, 50)
+    alter(source, topic, cleanup_policy="compact")
+    wait_setting(source, topic, "cleanup.policy", "compact")
+
+    selection = "--stop", "--mirror", topic, "--topics", topic
+    preview = cli.run(*selection, "--dry-run")
+    assert "cleanup.policy=compact" in preview.stdout + preview.stderr, preview
+    refusal = cli.run(*selection, "--drain")
+    assert refusal.returncode == 1 and "cleanup.policy=compact" in refusal.stderr, refusal
+    assert bounds(destination, topic)[0] == 0
+
+    done = cli.run(*selection, "--drain", "--deletions", "apply")
+    assert done.returncode == 0 and "delayed.log" in done.stderr, done
+    wait_for_start(destination, topic, 50)
+    wait_setting(destination, topic, "cleanup.policy", "compact")
+    assert list(destination.data().glob(f"node-*/data/{topic}-0/*.delayed.log"))
 
 
 @pytest.mark.promise_mirrored_is_byte_equal

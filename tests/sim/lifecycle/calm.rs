@@ -17,7 +17,7 @@ use Cluster::{A, B};
 /// How often the operator reads the verdict, and acts on it.
 const ROUNDS_MAX: usize = 8;
 
-const DRAIN: &str = "--drain --quiet-period 1s --timeout 20s";
+const DRAIN: &str = "--drain --deletions apply --quiet-period 1s --timeout 20s";
 const GIVE_UP: &str = "--discard-local-records --export FILE";
 const FAILBACK_OPTIONS: &str = "--from SOURCE --quiet-period 1s --timeout 20s";
 
@@ -30,7 +30,14 @@ pub async fn run(runner: &mut Runner<'_>) {
         runner.take(&HistoryStep::Abort(cluster), false).await;
         runner.take(&HistoryStep::Leave(cluster), false).await;
     }
-    runner.check(false).await;
+    let reports = runner.check(false).await;
+    // The manual's failback to a rebuilt source begins with a failover of all topics.
+    if reports.get(&B).is_some_and(|report| report.codes.contains("cluster-changed"))
+        && !runner.ledger.setup.has(Feature::Kafka)
+        && runner.view.on(B).any(|(_, view)| view.state.is_some() && view.is_writable())
+    {
+        follow(runner, B, "kafka-mirrors --stop --topics .*").await;
+    }
     if !runner.view.has_mirror(B) || !Box::pin(fail_back(runner)).await {
         return;
     }
@@ -45,15 +52,11 @@ pub async fn run(runner: &mut Runner<'_>) {
         runner.check(true).await;
     }
     let drain = if runner.ledger.setup.has(Feature::Standby) {
-        "standby switchover --timeout 70s".to_owned()
+        "standby switchover --deletions apply --timeout 70s".to_owned()
     } else {
         format!("kafka-mirrors --stop --topics .* {DRAIN}")
     };
-    // Giving up the last copy of a topic is a decision that no message takes.
-    let view = &runner.view;
-    let has_own_topics = view.on(B).any(|(partition, _)| view.get(A, partition).is_none());
-    let choice = if has_own_topics { "" } else { " --deletions apply" };
-    runner.take(&command(B, &format!("{drain}{choice}")), false).await;
+    runner.take(&command(B, &drain), false).await;
 }
 
 /// Returns the topics that have failed over to A, and says whether that has worked.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mirror::problem::{Item, Problem};
+use operations::note::Note;
 use operations::request::Deletions;
 use protocol::messages::DeleteGroupsRequest;
 use protocol::messages::describe_mirror_details_response::LogGaps;
@@ -97,8 +98,11 @@ fn drain_deletes_the_waiting_records_and_each_replica_keeps_them_in_a_file() {
     run(2, async |pair, mut held| {
         set_delay(pair, DAY_MS).await;
         delete(pair, 3, 3).await;
-        let failures = Tool::new(pair).drain().await.unwrap().outcome.failures;
-        assert!(failures.is_empty(), "{failures:?}");
+        let outcome = Tool::new(pair).drain().await.unwrap().outcome;
+        assert!(outcome.failures.is_empty(), "{outcome:?}");
+        let is_named =
+            |note: &Note| matches!(note, Note::DelayedRecordsDeleted { records: 3, .. });
+        assert!(outcome.notes.iter().any(is_named), "{outcome:?}");
 
         let held = held.split_off(&3);
         retry("the deletion", async || pair.standby_holds(&held)).await;
@@ -118,8 +122,14 @@ fn drain_asks_about_a_deleted_group_even_after_a_restart() {
     for (choice, expected) in [(Deletions::Apply, None), (Deletions::Keep, Some(5))] {
         run(1, async |pair, _| {
             pair.source.commit(0, 5).await;
-            retry("the offset", async || pair.standby.committed(0).await.ok_or_else(String::new))
-                .await;
+            retry("the offset", async || {
+                pair.standby
+                    .committed(0)
+                    .await
+                    .filter(|offset| *offset == 5)
+                    .ok_or_else(String::new)
+            })
+            .await;
             let request = DeleteGroupsRequest { groups_names: vec![GROUP.to_owned()] };
             assert_eq!(pair.source.call_any(request).await.unwrap().results[0].error_code, 0);
             restart(&mut pair.standby, Crash::Kill).await;

@@ -293,17 +293,16 @@ fn deleted_topic_is_only_a_warning_and_its_successor_is_mirrored_after_the_drop(
 
 #[test]
 #[ignore = "slow: seconds of processor time"]
-fn switchover_asks_about_a_deleted_topic_and_deletes_its_copy_if_told_to() {
+fn switchover_asks_about_a_deleted_topic_and_never_deletes_its_copy() {
     run("", async |story| {
         story.delete_other().await;
         let refusal = story.command("switchover --yes").await;
         assert_eq!(refusal["errors"][0]["code"], "deletions-wait", "{refusal}");
         assert!(!story.is_writable(TOPIC));
-        assert_eq!(values_of_other(&story.pair.standby), [1, 2, 3]);
 
-        let result = story.succeed("switchover --deletions apply").await;
-        assert!(story.is_writable(TOPIC) && result["readOnlyTopics"].is_null(), "{result}");
-        assert!(story.pair.standby.brokers()[0].host.image().topics.by_name(OTHER).is_none());
+        story.succeed("switchover --deletions apply").await;
+        assert!(story.is_writable(TOPIC) && !story.is_writable(OTHER));
+        assert_eq!(values_of_other(&story.pair.standby), [1, 2, 3]);
     });
 }
 

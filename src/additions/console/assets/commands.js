@@ -34,7 +34,7 @@ export async function changeMirror(name, action) {
 }
 
 /** The result of `api/standby`. A request that fails as a whole gets one of the same shape. */
-export function changeStandby(name, action, force = false) {
-  return send("standby", { name, action, force })
+export function changeStandby(name, action, force = false, apply_deletions = undefined) {
+  return send("standby", { name, action, force, apply_deletions })
     .catch((error) => ({ ok: false, headline: error.message, lines: [], notes: [] }));
 }

@@ -76,13 +76,15 @@ async function dryRun(move, isRepeated = false) {
 
 function setPlan(move, plan, isRepeated) {
   Object.assign(move, { plan, plannedAt: Date.now(), isRepeated, isForced: false, waiting: null });
+  move.appliesDeletions = plan.needs_choice ? false : undefined;
   redraw();
 }
 
 async function execute(move) {
   if (Date.now() - move.plannedAt > DRY_RUN_VALID_MS) return dryRun(move, true);
   move.waiting = move.kind.executing;
-  const outcome = await changeStandby(move.mirror, move.kind.action, move.isForced);
+  const { mirror, kind, isForced, appliesDeletions } = move;
+  const outcome = await changeStandby(mirror, kind.action, isForced, appliesDeletions);
   if (outcome.question) {
     // It was refused, because things have changed since the dry run.
     setPlan(move, outcome, true);
@@ -109,6 +111,8 @@ function questionDialog(move) {
   const actions = [
     h("p.question", plan.question),
     plan.needs_force && checkbox(kind.consent, isForced, (checked) => (move.isForced = checked)),
+    plan.needs_choice && checkbox("Apply the deletions of groups and the settings",
+      move.appliesDeletions, (checked) => (move.appliesDeletions = checked)),
     button("Cancel", closeDialog),
     button(kind.verb, () => execute(move), {
       kind: kind === FAILOVER || plan.needs_force ? "primary danger" : "primary",

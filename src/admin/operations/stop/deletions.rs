@@ -1,86 +1,125 @@
 //! What a drain does about the source's deletions that the destination has not taken over. The
 //! stop itself applies those of records. The others cannot be undone, so the operator chooses.
+//! The copy of a deleted topic may be the last one, and no drain deletes it.
 
 use std::collections::BTreeSet;
 
-use client::Result;
 use mirror::problem::Problem;
-use protocol::error_code::ErrorCode;
-use protocol::ids::TopicId;
 use protocol::messages::check_mirror_source_request::SourceCheck;
 use protocol::messages::check_mirror_source_response::{SourceStatus, WaitingDeletion};
 
 use crate::admin::MirrorAdmin;
+use crate::note::Note;
 use crate::outcome::OperationError;
 use crate::partitions::PartitionsByTopic;
-use crate::request::Deletions;
+use crate::request::{Deletions, TopicRequest};
 use crate::rows::PartitionRow;
+
+/// How long the source gets for a [`preview`].
+const PREVIEW_TIMEOUT_MS: i32 = 10_000;
+
+/// What a drain would ask about. An error leaves that to the drain itself.
+pub async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Vec<WaitingDeletion> {
+    let check = SourceCheck {
+        timeout_ms: PREVIEW_TIMEOUT_MS,
+        finds_deletions: true,
+        ..SourceCheck::default()
+    };
+    admin.check_source(request, check).await.map(|status| status.deletions).unwrap_or_default()
+}
 
 /// Follows the deletions through a drain. It looks for them at the beginning, so that the operator
 /// is asked before the applications stop, and with each last copy, which also applies them.
 pub(super) struct DeletionCheck {
     choice: Option<Deletions>,
-    has_looked: bool,
-    has_found: bool,
+    /// What the first complete check has found. A choice to apply covers nothing else.
+    first: Option<Vec<WaitingDeletion>>,
 }
 
 impl DeletionCheck {
     pub(super) fn new(choice: Option<Deletions>) -> DeletionCheck {
-        DeletionCheck { choice, has_looked: false, has_found: false }
+        DeletionCheck { choice, first: None }
     }
 
     /// What to add to the next check of the source.
     pub(super) fn request(&self, is_last_copy: bool) -> SourceCheck {
-        let is_due = is_last_copy || !self.has_looked;
+        let is_due = is_last_copy || self.first.is_none();
+        let applied = self.first.as_deref().filter(|_| is_last_copy).unwrap_or_default();
         SourceCheck {
             finds_deletions: is_due && self.choice != Some(Deletions::Keep),
-            applies_deletions: is_last_copy && self.has_found,
+            applied_settings: settings(applied).into_iter().collect(),
+            applied_groups: groups(applied).into_iter().cloned().collect(),
             ..SourceCheck::default()
         }
     }
 
     /// Returns the question, if the operator has yet to choose. What a last copy has not applied
     /// becomes an error of `status`, so that the copy is repeated.
-    pub(super) async fn on_status(
-        &mut self,
-        admin: &MirrorAdmin,
-        status: &mut SourceStatus,
-        is_last_copy: bool,
-    ) -> Result<Option<OperationError>> {
-        self.has_looked = true;
-        let deletions = std::mem::take(&mut status.deletions);
-        if deletions.is_empty() {
-            return Ok(None);
+    pub(super) fn on_status(&mut self, status: &mut SourceStatus) -> Option<OperationError> {
+        if !status.errors.is_empty() {
+            return None;
         }
-        if self.choice.is_none() {
-            return Ok(Some(OperationError::DeletionsWait(deletions)));
+        let mut found = std::mem::take(&mut status.deletions);
+        if self.choice.is_none() && !found.is_empty() {
+            return Some(OperationError::DeletionsWait(found));
         }
 
-        self.has_found = true;
-        if is_last_copy {
-            delete_copies(admin, &deletions).await?;
-            let topics: Vec<_> = deletions.iter().map(|found| found.topic_name.as_str()).collect();
+        found.retain(|deletion| !deletion.settings.is_empty() || !deletion.groups.is_empty());
+        let Some(first) = &self.first else {
+            self.first = Some(found);
+            return None;
+        };
+        if !settings(&found).is_subset(&settings(first))
+            || !groups(&found).is_subset(&groups(first))
+        {
+            return Some(OperationError::DeletionsWait(found));
+        }
+        if !found.is_empty() {
+            let topics: Vec<_> = found.iter().map(|found| found.topic_name.as_str()).collect();
             let text = format!("deletions that are being applied in {}", topics.join(", "));
             status.errors.push(Problem::other(text).encode());
         }
-        Ok(None)
+        None
+    }
+
+    /// Names what a drain that has succeeded has applied.
+    pub(super) fn into_note(self) -> Option<Note> {
+        self.first.filter(|first| !first.is_empty()).map(Note::DeletionsApplied)
     }
 }
 
-/// Deletes the copies of deleted topics, with the operator's own permissions. Fails only if
-/// another attempt would not help.
-async fn delete_copies(admin: &MirrorAdmin, deletions: &[WaitingDeletion]) -> Result<()> {
-    let ids = deletions.iter().map(|deletion| TopicId(deletion.deleted_id));
-    let ids: Vec<_> = ids.filter(|id| !id.is_zero()).collect();
-    if ids.is_empty() {
-        return Ok(());
+/// The settings in the form of a request.
+fn settings(deletions: &[WaitingDeletion]) -> BTreeSet<String> {
+    let mut all = BTreeSet::new();
+    for WaitingDeletion { topic_name, settings, .. } in deletions {
+        all.extend(settings.iter().map(|setting| format!("{topic_name} {setting}")));
     }
+    all
+}
 
-    let results =
-        admin.admin.delete_topics_by_id(&ids).await.unwrap_or_else(|error| vec![Err(error)]);
-    let is_final = |code: ErrorCode| !code.is_retriable() && code != ErrorCode::UnknownTopicId;
-    let mut errors = results.into_iter().filter_map(Result::err);
-    errors.find(|error| error.code().is_some_and(is_final)).map_or(Ok(()), Err)
+fn groups(deletions: &[WaitingDeletion]) -> BTreeSet<&String> {
+    deletions.iter().flat_map(|deletion| &deletion.groups).collect()
+}
+
+/// Names the records that a drained stop has deleted before their delay was over.
+pub(super) fn removed_records(before: &[PartitionRow], after: &[PartitionRow]) -> Option<Note> {
+    let starts: BTreeSet<_> = after.iter().filter_map(start).collect();
+    let topics: BTreeSet<_> = after.iter().map(|row| &row.topic).collect();
+    let raised = before.iter().filter(|row| {
+        row.destination.delayed_deletion.is_some()
+            && topics.contains(&row.topic)
+            && start(row).is_some_and(|start| !starts.contains(&start))
+    });
+    let raised: Vec<_> = raised.collect();
+    let delayed = raised.iter().filter_map(|row| row.destination.delayed_deletion.as_ref());
+    let records = delayed.map(|delayed| delayed.records).sum();
+    let partitions: PartitionsByTopic =
+        raised.iter().map(|row| (row.topic.as_str(), row.partition)).collect();
+    Some(Note::DelayedRecordsDeleted { partitions: partitions.non_empty()?, records })
+}
+
+fn start(row: &PartitionRow) -> Option<(&str, i32, i64)> {
+    Some((row.topic.as_str(), row.partition, row.destination.start_offset?))
 }
 
 /// Names the partitions whose waiting deletion a drained stop has not applied, as when their
@@ -89,10 +128,6 @@ pub(super) fn remaining_records(
     before: &[PartitionRow],
     after: &[PartitionRow],
 ) -> Option<OperationError> {
-    fn start(row: &PartitionRow) -> Option<(&str, i32, i64)> {
-        Some((row.topic.as_str(), row.partition, row.destination.start_offset?))
-    }
-
     let delayed = before.iter().filter(|row| row.destination.delayed_deletion.is_some());
     let delayed: BTreeSet<_> = delayed.filter_map(start).collect();
     let unmoved = after.iter().filter_map(start).filter(|start| delayed.contains(start));
@@ -121,5 +156,32 @@ mod tests {
         assert!(remaining_records(&delayed, &plain).is_some());
         assert!(remaining_records(&delayed, &raised).is_none());
         assert!(remaining_records(&plain, &plain).is_none());
+        assert!(removed_records(&delayed, &raised).is_some());
+        assert!(removed_records(&delayed, &plain).is_none());
+        assert!(removed_records(&delayed, &[]).is_none());
+    }
+
+    fn with_groups(groups: &[&str]) -> SourceStatus {
+        let groups = groups.iter().map(|group| (*group).to_owned()).collect();
+        let deletion = WaitingDeletion { groups, ..WaitingDeletion::default() };
+        SourceStatus { deletions: vec![deletion], ..SourceStatus::default() }
+    }
+
+    #[test]
+    fn choice_to_apply_covers_only_what_the_first_complete_check_has_found() {
+        let mut check = DeletionCheck::new(Some(Deletions::Apply));
+        let errors = vec![Problem::SourceTimedOut.encode()];
+        assert!(
+            check.on_status(&mut SourceStatus { errors, ..SourceStatus::default() }).is_none()
+        );
+        assert!(check.request(false).finds_deletions);
+
+        assert!(check.on_status(&mut with_groups(&["old"])).is_none());
+        assert!(!check.request(false).finds_deletions);
+        assert_eq!(check.request(true).applied_groups, ["old"]);
+
+        let mut unfinished = with_groups(&["old"]);
+        assert!(check.on_status(&mut unfinished).is_none() && !unfinished.errors.is_empty());
+        assert!(check.on_status(&mut with_groups(&["new"])).is_some());
     }
 }

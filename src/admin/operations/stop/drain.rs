@@ -119,9 +119,7 @@ async fn poll(
         if let Some(failure) = refuse_below_min_isr(&status, &rows) {
             return Ok(failure.into());
         }
-        if let Some(question) =
-            Box::pin(deletions.on_status(admin, &mut status, copy_offsets)).await?
-        {
+        if let Some(question) = deletions.on_status(&mut status) {
             return Ok(question.into());
         }
         let is_running = !rows.iter().all(PartitionRow::has_left_source);
@@ -147,7 +145,7 @@ async fn poll(
             }
         }
         if found.is_empty() && copy_offsets {
-            let notes = drain.notes(forwards);
+            let notes = drain.notes(forwards).into_iter().chain(deletions.into_note()).collect();
             return Ok(TopicsOutcome { notes, ..TopicsOutcome::default() });
         }
         if found.is_empty() {

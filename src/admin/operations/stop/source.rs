@@ -106,11 +106,14 @@ impl StopObservation {
     }
 }
 
-/// Whether these topics were stopped before the drain of another topic began. Such a drain only
+/// Whether these topics had a plain stop before the drain of another topic began. That drain only
 /// notes that their source is ahead, and must do the same when it is repeated. The partitions of
 /// one stop have slightly different times, but a drain lasts for a quiet period.
 pub(super) fn precede_a_drain(topics: &[String], rows: &[PartitionRow]) -> bool {
     let earlier = rows.iter().filter(|row| topics.contains(&row.topic));
+    if earlier.clone().any(|row| row.stop.is_complete) {
+        return false;
+    }
     let Some(stopped_ms) = earlier.filter_map(|row| row.stop.failover.time_ms).max() else {
         return false;
     };

@@ -162,8 +162,8 @@ pub struct Arguments {
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     #[arg(hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) timeout: Option<Duration>,
-    /// With --drain: apply or keep. Says what becomes of topics and groups that the source has
-    /// deleted, and of its delayed settings that keep less [default: fail if there are any]
+    /// With --drain: apply or keep. Says whether the source's deletions of groups, and its delayed
+    /// settings, take effect [default: fail if there are any, or if it has deleted topics]
     #[arg(long, hide_short_help = true, help_heading = ADDITIONS, value_name = "CHOICE")]
     pub(super) deletions: Option<Deletions>,
     /// With --verify: count a copy that lags or is PARTIAL as different

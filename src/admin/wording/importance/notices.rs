@@ -89,6 +89,9 @@ pub fn of_notice(notice: &Notice) -> Importance {
         | Notice::RareWrites { .. }
         | Notice::WrittenAfterDrain
         | Notice::DeletionsWait { .. }
+        | Notice::DrainWouldAsk { .. }
+        | Notice::DeletionsApplied { .. }
+        | Notice::DelayedRecordsDeleted { .. }
         | Notice::DeletedTopics { .. }
         | Notice::DeletedGroups { .. }
         | Notice::WaitingSettings { .. }

@@ -117,6 +117,7 @@ pub fn drain(choices: &Choices<'_>) -> Vec<HistoryStep> {
     } else {
         format!("kafka-mirrors --stop --topics {} {DRAIN} --json", choices.topics())
     };
+    let line = line + choices.pick(&["", " --deletions apply", " --deletions keep"]);
     let mut steps: Vec<_> = choices.one_in(2).then_some(Check).into_iter().collect();
     steps.extend(attempt(choices, cluster, &line));
     steps

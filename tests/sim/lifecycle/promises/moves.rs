@@ -161,8 +161,11 @@ impl Move<'_> {
         differences.filter(|(rule, _)| !self.is_chosen(rule)).map(violation).collect()
     }
 
-    /// Whether the operator has told a failback to leave this kind of difference on Kafka.
+    /// Whether the operator has told the command to leave this kind of difference.
     fn is_chosen(&self, rule: &str) -> bool {
+        if self.command.has("--deletions") && self.command.has("keep") {
+            return ["deleted-group-back", "policy-differs", "setting-differs"].contains(&rule);
+        }
         let subject = match rule {
             "deleted-record-back" => ChangeSubject::Records,
             "key-differs" | "deleted-key-back" => ChangeSubject::Keys,

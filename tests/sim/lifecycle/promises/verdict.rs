@@ -8,7 +8,7 @@ use mirror::MirroringState::{Mirroring, Paused, Pausing};
 use super::{Pairing, Promise, Rest, Violation, is_ready, pairings};
 use crate::lifecycle::command_line::CommandLine;
 use crate::lifecycle::ledger::{Event, Ledger};
-use crate::lifecycle::names::{Cluster, Partition};
+use crate::lifecycle::names::{Cluster, Group, Partition};
 use crate::lifecycle::observation::{Observation, Outcome, codes_in};
 use crate::lifecycle::steps::HistoryStep;
 
@@ -137,8 +137,21 @@ fn can_drain(
     command.drains()
         && Partition::ALL.iter().all(|partition| command.selects(partition.topic()))
         && ledger.faults.is_healthy(cluster)
+        && (command.has("--deletions") || !has_deletions(cluster, view))
         && ledger.members.is_empty()
         && view.on(source).all(|(_, view)| view.log.stable_end == view.log.end)
+}
+
+/// Whether a copy has a topic, an offset or a setting that its source no longer has.
+fn has_deletions(cluster: Cluster, view: &Observation) -> bool {
+    view.on(cluster).filter(|(_, copy)| copy.is_copy()).any(|(partition, copy)| {
+        view.get(cluster.source(), partition).is_none_or(|original| {
+            let is_deleted = |group: &Group| {
+                copy.position(*group).is_some() && original.position(*group).is_none()
+            };
+            copy.settings != original.settings || Group::ALL.iter().any(is_deleted)
+        })
+    })
 }
 
 /// Whether the cluster has a running copy of every topic that it should have, and the history has

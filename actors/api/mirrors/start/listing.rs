@@ -1,0 +1,49 @@
+//! Lists the source's topics for a start, which may find that the source was rebuilt.
+
+use std::time::Duration;
+
+use mirror::SourceError;
+use protocol::error_code::ErrorCode;
+use protocol::ids::TopicName;
+
+use super::{Purpose, StartError, handle, refusal_of};
+use crate::mirrors::round_trip::{accept_rebuilt_source, is_source_rebuilt};
+use crate::mirrors::source::scan::TopicListing;
+use crate::request::context::RequestContext;
+
+/// Lists the named topics, or all. A preview changes nothing, so it accepts no other cluster.
+pub(super) async fn list(
+    context: &RequestContext,
+    name: &str,
+    topics: Option<Vec<TopicName>>,
+    timeout: Duration,
+    purpose: Purpose,
+) -> Result<TopicListing, StartError> {
+    let host = &context.broker.host;
+    let mirror = handle(context, name).await?;
+    let error = match mirror.list_topics(topics.clone(), timeout).await {
+        Ok(listing) => return Ok(listing),
+        Err(error) => error,
+    };
+    let SourceError::ClusterChanged { found, .. } = &error else { return Err(refusal_of(&error)) };
+    if !is_source_rebuilt(host, name).await {
+        return Err(refusal_of(&error));
+    }
+
+    if purpose == Purpose::Preview {
+        let message = format!(
+            "the source was rebuilt from this cluster, and is now cluster {found}. A start \
+             accepts that cluster, and only then can the logs be compared"
+        );
+        return Err(StartError::new(ErrorCode::InconsistentClusterId, message));
+    }
+    if !accept_rebuilt_source(host, name, found).await {
+        return Err(refusal_of(&error));
+    }
+
+    // The mirror reconnects for the new id, which may interrupt the next request.
+    match mirror.list_topics(topics.clone(), timeout).await {
+        Ok(listing) => Ok(listing),
+        Err(_) => mirror.list_topics(topics, timeout).await.map_err(|error| refusal_of(&error)),
+    }
+}
