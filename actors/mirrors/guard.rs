@@ -100,6 +100,8 @@ pub(super) struct OffsetGuard<'a> {
     image_before_read: &'a MetadataImage,
     /// `None` unless clients can change the source's offsets through this cluster.
     versions: Option<LocalVersions>,
+    /// The paused partitions whose logs the source has confirmed since the read.
+    complete_pauses: BTreeSet<TopicIdPartition>,
 }
 
 impl<'a> OffsetGuard<'a> {
@@ -109,7 +111,12 @@ impl<'a> OffsetGuard<'a> {
         image: &'a MetadataImage,
     ) -> OffsetGuard<'a> {
         let versions = LocalVersions::query(context, image).await;
-        OffsetGuard { context, image_before_read: image, versions }
+        OffsetGuard {
+            context,
+            image_before_read: image,
+            versions,
+            complete_pauses: BTreeSet::new(),
+        }
     }
 
     /// Marks the source's offsets with that state, which their coordinators here check too.
@@ -117,6 +124,11 @@ impl<'a> OffsetGuard<'a> {
         if let Some(versions) = &self.versions {
             versions.attach(self.image_before_read, Arc::make_mut(offsets));
         }
+    }
+
+    /// Notes the paused partitions that a round has found complete, if there was a round.
+    pub(super) fn after_round(&mut self, complete_pauses: Option<BTreeSet<TopicIdPartition>>) {
+        self.complete_pauses = complete_pauses.unwrap_or_default();
     }
 
     /// Leaves out the offsets that were committed through this cluster after they were read.
@@ -176,17 +188,17 @@ impl<'a> OffsetGuard<'a> {
     /// Removes the offsets that have become unsafe since the read. `known` are those here.
     pub(super) async fn before_write(&self, ready: &mut GroupOffsets, known: &LocalOffsets) {
         // A source that has lost data may have lost its latest commits too.
+        let image = self.context.host.image();
         let has_rewinds = ready.iter().any(|(group, offsets)| {
-            offsets.iter().any(|(id, commit)| is_rewind(known, group, id, commit))
+            offsets.iter().any(|(id, commit)| {
+                is_rewind(known, group, id, commit) && self.is_compared(&image, id)
+            })
         });
         let is_permitted = has_rewinds && permit_change(self.context).await.is_ok();
 
-        // The permit says nothing about the log of a topic that was paused meanwhile.
+        // A topic may have been paused meanwhile.
         let image = self.context.host.image();
-        let may_rewind = |id: &TopicIdPartition| {
-            let topic = image.topics.by_id(id.topic_id);
-            is_permitted && topic.is_some_and(|topic| topic.is_active_in(self.context.mirror()))
-        };
+        let may_rewind = |id: &TopicIdPartition| is_permitted && self.is_compared(&image, id);
         for (group, offsets) in ready.iter_mut() {
             offsets.retain(|id, commit| may_rewind(id) || !is_rewind(known, group, id, commit));
         }
@@ -199,6 +211,14 @@ impl<'a> OffsetGuard<'a> {
                     && last_truncation(&image, *id) == last_truncation(self.image_before_read, *id)
             });
         }
+    }
+
+    /// Whether a loss in a partition would have been noticed. A permit covers only active topics.
+    fn is_compared(&self, image: &MetadataImage, id: &TopicIdPartition) -> bool {
+        image.topics.by_id(id.topic_id).is_some_and(|topic| {
+            topic.is_active_in(self.context.mirror())
+                || (topic.policy.may_follow_source && self.complete_pauses.contains(id))
+        })
     }
 
     /// The metadata from before the read, which the coordinators compare with their own.

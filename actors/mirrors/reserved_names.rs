@@ -1,14 +1,15 @@
 //! Finds the topic names that belong to a mirror, although it has no such topic yet.
 
-use std::collections::VecDeque;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mirror::SourceError;
 use mirror::patterns::TopicPatterns;
-use parking_lot::Mutex;
+use mirror::problem::Problem;
 use protocol::ids::TopicName;
 use raft::{MetadataImage, MirrorName};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::context::MirrorContext;
 use super::error::Error;
@@ -18,14 +19,10 @@ use super::sync::on_demand::add_scanned;
 use super::{RunningMirrors, client_queries};
 use crate::host::Host;
 
-/// How many refused names a broker remembers for a mirror, and for how long.
-const REFUSED_MAX: usize = 20;
-const REFUSED_KEPT_FOR: Duration = Duration::from_secs(600);
-
 /// How long a client waits for the source's answer, and then again for the start of its topics.
 const SOURCE_WAIT: Duration = Duration::from_secs(5);
 
-/// The pause before the source is asked again about a topic with a temporary error.
+/// The pause before the source is asked again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Mirrors that have not failed over, with their patterns. A matching topic is not created
@@ -55,85 +52,85 @@ impl ReservedNames {
     }
 }
 
-/// The reserved names that clients have asked this broker to create automatically, oldest first.
-#[derive(Debug, Default)]
-pub struct RefusedNames(Mutex<VecDeque<(String, Instant)>>);
-
-impl RefusedNames {
-    pub fn insert(&self, name: &str) {
-        let mut names = self.0.lock();
-        names.retain(|(other, _)| other != name);
-        if names.len() >= REFUSED_MAX {
-            names.pop_front();
-        }
-        names.push_back((name.to_owned(), Instant::now()));
-    }
-
-    pub fn recent(&self) -> Vec<String> {
-        let mut names = self.0.lock();
-        names.retain(|(_, refused_at)| refused_at.elapsed() < REFUSED_KEPT_FOR);
-        names.iter().map(|(name, _)| name.clone()).collect()
-    }
-}
-
-/// What the source has of the topics that a client wants to create here.
+/// What the source has said about the topics that a client wants to create here.
+#[derive(Default)]
 pub struct SourceTopics {
-    context: MirrorContext,
-    scan: MetadataScan,
+    /// The topics that it has, and that the mirror is going to copy.
+    pub found: BTreeSet<TopicName>,
+    /// The topics on which it has given no answer, although it is not known to be down.
+    pub undecided: BTreeSet<TopicName>,
+    last_scan: Option<(MirrorContext, MetadataScan)>,
 }
 
 impl SourceTopics {
-    /// The topics that the mirror is going to copy.
-    pub fn names(&self) -> impl Iterator<Item = String> + use<> {
-        let listed = self.scan.listing().topics.into_iter();
-        listed.filter(|(_, topic)| !topic.internal).map(|(name, _)| name.to_string())
+    /// Looks for topics at a mirror's source. If that is known to be unusable, they count as
+    /// missing: this cluster must work without it, and the verdict names a name that is taken.
+    pub async fn find(
+        host: &Arc<Host>,
+        mirrors: &RunningMirrors,
+        mirror: &str,
+        mut names: Vec<TopicName>,
+    ) -> SourceTopics {
+        if let Some(confinement) = host.peers.neighbours().confinement_of(mirror) {
+            names.retain(|name| confinement.matches(name));
+        }
+        let mut topics = SourceTopics::default();
+        topics.undecided.extend(names.iter().cloned());
+
+        let deadline = Instant::now() + SOURCE_WAIT;
+        while !topics.undecided.is_empty() && Instant::now() < deadline {
+            let attempt = Box::pin(scan_source(host, mirrors, mirror, &names));
+            let mut is_other_cluster = false;
+            match timeout_at(deadline, attempt).await {
+                Ok(Ok((context, scan))) => topics.add(context, scan),
+                Ok(Err(Error::Problem(Problem::ClusterChanged { .. }))) => is_other_cluster = true,
+                Ok(Err(_)) | Err(_) => {}
+            }
+
+            let is_unusable = is_other_cluster
+                || host.image().is_mirror_held(mirror)
+                || mirrors.get(mirror).is_some_and(|handle| !handle.shared().is_source_usable());
+            if is_unusable {
+                topics.undecided.clear();
+            } else if !topics.undecided.is_empty() {
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+        topics
+    }
+
+    fn add(&mut self, context: MirrorContext, scan: MetadataScan) {
+        let listing = scan.listing();
+        self.undecided.retain(|name| {
+            matches!(listing.refused.get(name), Some(SourceError::Temporary { .. }))
+        });
+        let listed = listing.topics.into_iter().filter(|(_, topic)| !topic.internal);
+        self.found.extend(listed.map(|(name, _)| name));
+        self.last_scan = Some((context, scan));
     }
 
     /// Best effort, because the periodic sync starts them too.
     pub async fn start_copies(&self) {
-        let SourceTopics { context, scan } = self;
+        let Some((context, scan)) = &self.last_scan else { return };
         // Only the sync applies the start position to the first topics of a mirror.
         let has_topics = context.host.image().mirror_topics(context.mirror()).next().is_some();
-        if has_topics && self.names().next().is_some() {
+        if has_topics && !self.found.is_empty() {
             let result = timeout(SOURCE_WAIT, Box::pin(add_scanned(context, scan))).await;
             tracing::debug!(mirror = context.mirror(), ?result, "started topics for a client");
         }
     }
 }
 
-/// Looks for topics at a mirror's source. Returns `None` if that does not answer: this cluster
-/// must remain usable without it, and the verdict names a topic that has taken a name meanwhile.
-pub async fn find_at_source(
-    host: &Arc<Host>,
-    mirrors: &RunningMirrors,
-    mirror: &str,
-    mut names: Vec<TopicName>,
-) -> Option<SourceTopics> {
-    if let Some(confinement) = host.peers.neighbours().confinement_of(mirror) {
-        names.retain(|name| confinement.matches(name));
-    }
-    if names.is_empty() {
-        return None;
-    }
-    let search = Box::pin(scan_until_known(host, mirrors, mirror, &names));
-    timeout(SOURCE_WAIT, search).await.ok()?.ok()
-}
-
-async fn scan_until_known(
+async fn scan_source(
     host: &Arc<Host>,
     mirrors: &RunningMirrors,
     mirror: &str,
     names: &[TopicName],
-) -> Result<SourceTopics, Error> {
+) -> Result<(MirrorContext, MetadataScan), Error> {
     let context = client_queries::context(host, mirrors, mirror).await?;
-    loop {
-        let scan = source::scan(&context.client, Some(names), SOURCE_WAIT).await?;
-        check_cluster(host, mirror, scan.cluster_id.as_deref())?;
-        if scan.check_complete(|_| true).is_ok() {
-            return Ok(SourceTopics { context, scan });
-        }
-        sleep(RETRY_PAUSE).await;
-    }
+    let scan = source::scan(&context.client, Some(names), SOURCE_WAIT).await?;
+    check_cluster(host, mirror, scan.cluster_id.as_deref())?;
+    Ok((context, scan))
 }
 
 #[cfg(test)]
@@ -142,18 +139,6 @@ mod tests {
 
     use super::*;
     use crate::mirrors::unmirrored::tests::{image, setting, state_of_orders};
-
-    #[test]
-    fn only_the_latest_refused_names_are_remembered() {
-        let refused = RefusedNames::default();
-        for number in (0..=REFUSED_MAX).chain([1]) {
-            refused.insert(&number.to_string());
-        }
-
-        let names = refused.recent();
-        assert_eq!(names.len(), REFUSED_MAX);
-        assert_eq!([&names[0], &names[REFUSED_MAX - 1]], ["2", "1"]);
-    }
 
     #[test]
     fn mirror_reserves_even_deleted_names_until_all_its_topics_are_stopped() {

@@ -1,5 +1,7 @@
 //! The state that a mirror's actor, fetchers and sync share, and that outlives their restarts.
 
+pub(crate) mod refused_names;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -10,9 +12,9 @@ use protocol::ids::{TimestampMs, TopicIdPartition};
 use raft::MirrorName;
 use tokio::sync::Semaphore;
 
+use self::refused_names::RefusedNames;
 use super::check::shared::CheckShared;
 use super::mirror_fetcher::FetcherId;
-use super::reserved_names::RefusedNames;
 use super::shared_budget::SharedBudget;
 use super::source::scan::TopicListing;
 use super::source_offsets::SourceOffsets;

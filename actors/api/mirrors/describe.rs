@@ -201,6 +201,10 @@ async fn leader_rows(
                 reports.push(async move {
                     let mut row = report(broker, id, role).await?;
                     row.is_offset_topic = is_offset_topic;
+                    row.is_at_copy_limit = is_offset_topic
+                        && broker.partitions.get(&id).is_some_and(|partition| {
+                            partition.shared().copy_limit.get().0 <= row.destination_offset
+                        });
                     let frozen = standby::descriptions::frozen_phase(image, id);
                     row.backfill_phase = frozen.unwrap_or(row.backfill_phase);
                     if has_own_topic_id {

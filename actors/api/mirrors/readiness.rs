@@ -42,7 +42,12 @@ pub async fn check(context: &RequestContext, request: CheckMirrorRequest) -> Che
         only_protection: true,
         ..Default::default()
     };
-    let reserved = Box::pin(reserved_topics::of_all_brokers(&context.broker, mirror));
+    let reserved = async {
+        if freshness(context).is_none() {
+            return Vec::new();
+        }
+        Box::pin(reserved_topics::of_all_brokers(&context.broker, mirror)).await
+    };
     let (mut response, reserved) = join(describe(&context.broker, query), reserved).await;
     let mut described = response.mirrors.pop().expect("each requested mirror has an entry");
     described.reserved_topics = reserved;

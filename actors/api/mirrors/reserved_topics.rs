@@ -19,11 +19,13 @@ use protocol::messages::{
 use raft::{Listing, MetadataImage, MirrorName, Site};
 
 use crate::host::peers::Plane;
-use crate::mirrors::reserved_names::{self, ReservedNames};
+use crate::mirrors::client_queries;
+use crate::mirrors::reserved_names::{ReservedNames, SourceTopics};
 use crate::request::broker::Broker;
 
-/// A broker that takes longer only keeps its names out of a warning.
+/// A broker or a source that takes longer only keeps names out of a warning.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(1);
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Removes from the `missing` topics those that must not be created automatically.
 pub fn refuse_automatic(broker: &Broker, image: &MetadataImage, missing: &mut Vec<&TopicName>) {
@@ -51,7 +53,8 @@ pub fn with_own(
     response
 }
 
-/// The names that any broker has recently refused, and that are still missing and reserved.
+/// The names that any broker has recently refused, that are still reserved, and that neither
+/// cluster has.
 pub async fn of_all_brokers(broker: &Broker, mirror: &str) -> Vec<String> {
     let host = &broker.host;
     let image = host.image();
@@ -71,9 +74,25 @@ pub async fn of_all_brokers(broker: &Broker, mirror: &str) -> Vec<String> {
     names.extend(of_this_broker(broker, mirror));
 
     let reserved = ReservedNames::of_mirrors(&image, |name| name == mirror);
-    names
-        .retain(|name| image.topics.by_name(name).is_none() && reserved.mirror_of(name).is_some());
-    names
+    names.retain(|name| is_new(&image, mirror, name) && reserved.mirror_of(name).is_some());
+    if names.is_empty() {
+        return names;
+    }
+
+    // An exclusion would be the wrong advice for a topic that only waits to be copied.
+    let names: BTreeSet<_> = names.iter().map(|name| TopicName::from(name.as_str())).collect();
+    let query = async {
+        let context = client_queries::context(host, &broker.mirrors, mirror).await.ok()?;
+        client_queries::missing_topics(&context, names).await.ok()
+    };
+    let missing = tokio::time::timeout(SOURCE_TIMEOUT, Box::pin(query)).await.ok().flatten();
+    missing.iter().flatten().map(ToString::to_string).collect()
+}
+
+/// Whether a topic does not exist here, and is no deleted copy, which only a start brings back.
+fn is_new(image: &MetadataImage, mirror: &str, name: &str) -> bool {
+    image.topics.by_name(name).is_none()
+        && image.mirrors.listing(mirror, name) != Some(Listing::Excluded)
 }
 
 fn of_this_broker(broker: &Broker, mirror: &str) -> Vec<String> {
@@ -96,34 +115,48 @@ async fn of_peer(broker: &Broker, node: NodeId, mirror: &str) -> Vec<String> {
     }
 }
 
-/// Takes the topics that a mirror's source has out of a request, and returns their results. The
-/// mirror begins to copy them, so that the client finds them.
+/// Takes the topics that a mirror's source has, or may have, out of a request, and returns their
+/// results. The mirror begins to copy those that it has, so that the client finds them.
 pub async fn take_existing(
     broker: &Broker,
     request: &mut CreateTopicsRequest,
 ) -> Vec<CreatableTopicResult> {
     let host = &broker.host;
-    let mut results = Vec::new();
+    let mut results: Vec<CreatableTopicResult> = Vec::new();
     for (mirror, names) in new_topics_by_mirror(&host.image(), request) {
-        let search = reserved_names::find_at_source(host, &broker.mirrors, &mirror, names);
-        let Some(found) = Box::pin(search).await else { continue };
+        let topics = Box::pin(SourceTopics::find(host, &broker.mirrors, &mirror, names)).await;
         if !request.validate_only {
-            Box::pin(found.start_copies()).await;
+            Box::pin(topics.start_copies()).await;
         }
 
-        let names: BTreeSet<String> = found.names().collect();
-        request.topics.retain(|topic| !names.contains(&topic.name));
-        results.extend(names.into_iter().map(|name| CreatableTopicResult {
-            error_code: ErrorCode::TopicAlreadyExists.code(),
-            error_message: Some(format!(
+        results.extend(topics.found.iter().map(|name| {
+            let message = format!(
                 "Topic '{name}' already exists at the source of mirror '{mirror}', which copies \
                  it to this cluster."
-            )),
-            name,
-            ..CreatableTopicResult::default()
+            );
+            refusal(name, ErrorCode::TopicAlreadyExists, message)
+        }));
+        results.extend(topics.undecided.iter().map(|name| {
+            let message = format!(
+                "The source of mirror '{mirror}' has not said whether it has topic '{name}', \
+                 which the mirror would copy. Try again."
+            );
+            refusal(name, ErrorCode::RequestTimedOut, message)
         }));
     }
+
+    let refused: BTreeSet<&String> = results.iter().map(|result| &result.name).collect();
+    request.topics.retain(|topic| !refused.contains(&topic.name));
     results
+}
+
+fn refusal(name: &TopicName, code: ErrorCode, message: String) -> CreatableTopicResult {
+    CreatableTopicResult {
+        name: name.to_string(),
+        error_code: code.code(),
+        error_message: Some(message),
+        ..CreatableTopicResult::default()
+    }
 }
 
 /// The request's new topics that a mirror would copy. One that forwards writes passes the request
@@ -136,12 +169,10 @@ fn new_topics_by_mirror(
     let mut by_mirror: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for topic in request.topics.iter().filter(|topic| topic.mirror_info.is_none()) {
         let name = &topic.name;
-        // A copy that was deleted here comes back only with a start.
         if name_fault(name).is_none()
-            && image.topics.by_name(name).is_none()
             && let Some(mirror) = reserved.mirror_of(name)
             && image.mirror_policy(mirror).owner == Site::Here
-            && image.mirrors.listing(mirror, name) != Some(Listing::Excluded)
+            && is_new(image, mirror, name)
         {
             by_mirror.entry(mirror.clone()).or_default().push(TopicName::from(name.as_str()));
         }

@@ -46,7 +46,9 @@ pub async fn copy_offsets(
     let _permit = context.shared.offset_copies.acquire().await;
     let image = context.host.image();
     let syncs = &context.shared.syncs;
-    if image.followed_topics(context.mirror()).next().is_none() {
+    let mut topics = paused::topics_with_offsets(&image, context.mirror());
+    topics.extend(image.followed_topics(context.mirror()).map(|topic| &**topic));
+    if topics.is_empty() {
         // A success would be reported as the age of offsets that were never copied.
         syncs.skip(SyncStep::Groups);
         syncs.offset_reservation.release();
@@ -55,10 +57,9 @@ pub async fn copy_offsets(
     }
 
     let began_at = context.host.clock.wall_time();
-    let copied = Box::pin(copy(context, &image, began_at, purpose)).await;
+    let copied = Box::pin(copy(context, &image, &topics, began_at, purpose)).await;
 
-    let covers_all =
-        image.followed_topics(context.mirror()).all(|topic| purpose.covers(&topic.name));
+    let covers_all = topics.iter().all(|topic| purpose.covers(&topic.name));
     match &copied {
         // A drain of some topics says nothing about the age of the offsets in the others.
         Ok(_) if !covers_all => {}
@@ -78,38 +79,38 @@ pub async fn copy_offsets(
 async fn copy(
     context: &MirrorContext,
     image: &MetadataImage,
+    topics: &[&TopicImage],
     began_at: TimestampMs,
     purpose: &OffsetSyncReason,
 ) -> Result<Copied, Error> {
     let config = image.mirror_config(context.mirror())?;
-    let mut topics = paused::topics_with_offsets(image, context.mirror(), &config)?;
-    topics.extend(image.followed_topics(context.mirror()).map(|topic| &**topic));
-    let (mut partitions, first_copies) = begin(context, &topics);
+    let (mut partitions, first_copies) = begin(context, topics);
 
-    let guard = Box::pin(OffsetGuard::before_read(context, image)).await;
-    let mut source = read_source_groups(context, image, &config, &topics).await?;
+    let mut guard = Box::pin(OffsetGuard::before_read(context, image)).await;
+    let mut source = read_source_groups(context, image, &config, topics).await?;
     guard.after_read(&mut source.offsets);
     Box::pin(group_settings::update_share_readers(context, &source)).await;
 
     let release = rounds::release(context, image, &config, &source, began_at, purpose).await?;
+    guard.after_round(release.as_ref().map(|release| release.complete_pauses.clone()));
     let as_of = release.as_ref().map_or(Some(began_at), Release::offsets_read_at);
     let mut committed =
         commit(context, &guard, &source.offsets, &source.shares, release.as_ref()).await;
 
     let has_all_groups = source.errors.is_empty();
-    rounds::note_groups_at_log_start(context, &topics, &committed, has_all_groups);
+    rounds::note_groups_at_log_start(context, topics, &committed, has_all_groups);
     if has_all_groups && committed.errors.is_empty() {
         context.shared.syncs.own_groups.lock().clone_from(&committed.own_groups);
     }
     if has_all_groups {
         record_vanished_groups(context, &source, &partitions).await;
-        Box::pin(behind_start::update_statuses(context, image, &topics, &source.offsets)).await;
+        Box::pin(behind_start::update_statuses(context, image, topics, &source.offsets)).await;
         Box::pin(behind_start::remove_raised(context, &source.offsets, &mut committed.ahead))
             .await;
         partitions.retain(|id| !committed.incomplete.contains(id));
         let now = context.host.clock.now();
         context.shared.syncs.offset_changes.lock().complete(&partitions, now);
-        update_topic_statuses(context, &topics, &source, &committed, as_of, purpose);
+        update_topic_statuses(context, topics, &source, &committed, as_of, purpose);
         // The next coordinator must repeat a first copy whose rewinds are still due.
         partitions.retain(|id| !context.shared.syncs.offset_changes.lock().has_deferrals(*id));
         let done = first_copies.into_iter().filter(|(id, _)| partitions.contains(id));
@@ -118,7 +119,7 @@ async fn copy(
     }
 
     let long_holdup = match &release {
-        Some(release) => waits::reported_holdup(context, release, began_at, purpose).await,
+        Some(release) => waits::reported_holdup(context, release, began_at).await,
         None => None,
     };
     let holdup = release.and_then(|release| release.holdup);

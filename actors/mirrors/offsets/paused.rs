@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use config::MirrorConfig;
 use futures_util::future::join_all;
 use mirror::patterns::PatternSet;
 use mirror::watermarks::{Watermark, Watermarks};
@@ -19,7 +18,6 @@ use protocol::messages::offset_for_leader_epoch_request::{
 use raft::{MetadataImage, TopicImage};
 
 use crate::mirrors::context::MirrorContext;
-use crate::mirrors::error::Error;
 use crate::mirrors::locate::ends::END;
 use crate::mirrors::locate::locate_offsets;
 use crate::mirrors::source::SOURCE_TIMEOUT;
@@ -34,26 +32,24 @@ struct PausedCopy {
 
 /// The paused topics whose groups get offsets. Only a round shows that their logs are still those
 /// of the source, and it does not examine offset topics.
-///
-/// # Errors
-/// The mirror's patterns are invalid.
 pub(super) fn topics_with_offsets<'a>(
     image: &'a MetadataImage,
     mirror: &'a str,
-    config: &MirrorConfig,
-) -> Result<Vec<&'a TopicImage>, Error> {
+) -> Vec<&'a TopicImage> {
+    let Ok(config) = image.mirror_config(mirror) else { return Vec::new() };
     if !config.offsets_wait_for_records || image.is_mirror_held(mirror) {
-        return Ok(Vec::new());
+        return Vec::new();
     }
 
-    let offset_topics = PatternSet::new(&config.offset_topics)?;
+    // The controller has validated the patterns.
+    let offset_topics = PatternSet::new(&config.offset_topics).unwrap_or_default();
     let topics = image.mirror_topics(mirror).filter(|topic| {
         is_paused(topic, mirror)
             && topic.policy.may_follow_source
             && image.mirrors.loss(topic.id).is_none()
             && !offset_topics.matches(&topic.name)
     });
-    Ok(topics.map(AsRef::as_ref).collect())
+    topics.map(AsRef::as_ref).collect()
 }
 
 /// Whether one of the mirror's topics is paused.

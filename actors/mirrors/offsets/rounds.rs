@@ -58,6 +58,8 @@ pub struct Release {
     pub pending_since: Option<TimestampMs>,
     /// The watermarks of the pending round below which a transaction is open.
     pub in_transaction: Watermarks,
+    /// The paused partitions that the newest round has found to be complete copies.
+    pub complete_pauses: BTreeSet<TopicIdPartition>,
     /// The log start offset of each of the mirror's partitions on this cluster.
     pub log_starts: BTreeMap<TopicIdPartition, Offset>,
 }
@@ -228,7 +230,14 @@ async fn advance(
             holdup = await_copies(context, ends, &complete, purpose).await.holdup;
         }
     }
-    Ok(Release { round, holdup, pending_since, in_transaction, log_starts: copies.log_starts() })
+    Ok(Release {
+        round,
+        holdup,
+        pending_since,
+        in_transaction,
+        complete_pauses: complete,
+        log_starts: copies.log_starts(),
+    })
 }
 
 /// How far the mirror's partitions have been copied.

@@ -1,17 +1,19 @@
 //! Decides what the operator is told about offsets that wait. Most waits are short, and ordinary.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use client::admin::Admin;
+use mirror::MirroringState;
 use mirror::problem::Problem;
-use mirror::watermarks::{Watermark, Watermarks, has_cause};
+use mirror::watermarks::{Watermark, Watermarks, awaits_only_transactions, has_cause};
 use protocol::api::ApiKey;
 use protocol::ids::{TimestampMs, TopicPartition};
+use protocol::messages::DescribeMirrorDetailsRequest;
 
 use super::paused::is_paused;
 use super::rounds::Release;
 use crate::mirrors::context::MirrorContext;
-use crate::mirrors::sync_status::OffsetSyncReason;
 
 /// Offsets that have waited this long for records are reported.
 const WAIT_REPORTED_MS: i64 = 5_000;
@@ -24,23 +26,26 @@ pub(super) async fn reported_holdup(
     context: &MirrorContext,
     release: &Release,
     now: TimestampMs,
-    purpose: &OffsetSyncReason,
 ) -> Option<Problem> {
-    // A drain looks at some topics only, and leaves the pending round alone.
-    if !matches!(purpose, OffsetSyncReason::Drain { .. }) {
-        watch_transactions(context, release, now).await;
-    }
-    let wait = *context.shared.syncs.rounds.transaction_wait.lock();
     let mut holdup = release.holdup.clone()?;
+    let since = release.offsets_read_at().or(release.pending_since);
+    let is_long = since.is_some_and(|since| now.0 - since.0 >= WAIT_REPORTED_MS);
 
-    if has_cause(&holdup, &Problem::AwaitedBehind) && wait.explains_age(now) {
-        return None;
-    }
-    if let Problem::OffsetsWait { cause, .. } = &mut holdup
-        && **cause == Problem::AwaitedInTransaction
-        && wait.is_stuck(now)
+    // A drain looks at some topics only, and names no transactions to check.
+    if is_long
+        && has_cause(&holdup, &Problem::AwaitedInTransaction)
+        && !release.in_transaction.0.is_empty()
     {
-        **cause = Problem::AwaitedInStuckTransaction;
+        check_transactions(context, &release.in_transaction, now).await;
+    }
+    let is_confirmed = context.shared.syncs.rounds.transaction_wait.lock().is_confirmed(now);
+    if is_confirmed && let Problem::OffsetsWait { cause, .. } = &mut holdup {
+        if **cause == Problem::AwaitedBehind {
+            return None;
+        }
+        if **cause == Problem::AwaitedInTransaction {
+            **cause = Problem::AwaitedInRunningTransaction;
+        }
     }
 
     // A wait for a paused topic is reported at once, since it does not end by itself.
@@ -48,21 +53,15 @@ pub(super) async fn reported_holdup(
     let mirror = context.mirror();
     let is_for_pause = has_cause(&holdup, &Problem::AwaitedNotMirroring)
         && image.mirror_topics(mirror).any(|topic| is_paused(topic, mirror));
-    let since = release.offsets_read_at().or(release.pending_since);
-    let is_long = since.is_some_and(|since| now.0 - since.0 >= WAIT_REPORTED_MS);
     (is_long || is_for_pause).then_some(holdup)
 }
 
-/// Notes whether only transactions hold the offsets back, and asks the source about long ones.
-async fn watch_transactions(context: &MirrorContext, release: &Release, now: TimestampMs) {
+/// Asks the source about the transactions below these watermarks, unless it was asked recently.
+async fn check_transactions(context: &MirrorContext, watermarks: &Watermarks, now: TimestampMs) {
     let wait = &context.shared.syncs.rounds.transaction_wait;
-    let holdup = release.holdup.as_ref();
-    let is_held = holdup.is_some_and(|holdup| has_cause(holdup, &Problem::AwaitedInTransaction));
-    wait.lock().observe(release.pending_since.filter(|_| is_held), now);
-
     let is_due = wait.lock().is_check_due(now);
     if is_due {
-        let check = Box::pin(are_running(context, &release.in_transaction));
+        let check = Box::pin(are_running(context, watermarks));
         let result = tokio::time::timeout(CHECK_TIMEOUT, check).await;
         tracing::debug!(mirror = context.mirror(), ?result, "checked the source's transactions");
         wait.lock().record_check(matches!(result, Ok(Ok(true))), now);
@@ -90,6 +89,35 @@ async fn are_running(context: &MirrorContext, watermarks: &Watermarks) -> client
         matches!(watermark, Some(Watermark::At(end)) if transaction.first_offset < end.0)
     });
 
+    if open.is_empty() {
+        return Ok(false);
+    }
+
     let hanging = admin.hanging_transactions(&open).await?;
-    Ok(!open.is_empty() && hanging.found.is_empty() && !hanging.is_incomplete)
+    let unknown = if hanging.is_incomplete { open } else { hanging.found };
+    if unknown.is_empty() {
+        return Ok(true);
+    }
+    let copied = topics_confirmed_upstream(context).await;
+    Ok(unknown.iter().all(|transaction| copied.contains(transaction.partition.topic.as_str())))
+}
+
+/// In a chain, the coordinators are on the cluster that the source itself copies. Returns the
+/// topics of those of its mirrors that wait only for running transactions.
+async fn topics_confirmed_upstream(context: &MirrorContext) -> BTreeSet<String> {
+    let request = DescribeMirrorDetailsRequest::default();
+    let Ok(response) = context.client.ask_any(request, CHECK_TIMEOUT).await else {
+        return BTreeSet::new();
+    };
+
+    let confirmed = response.mirrors.into_iter().filter(|mirror| {
+        let mut results = mirror.syncs.iter().filter_map(|sync| sync.last_error.as_ref());
+        results.any(|result| awaits_only_transactions(&Problem::decode(result)))
+    });
+    let mirroring = MirroringState::Mirroring.name();
+    confirmed
+        .flat_map(|mirror| mirror.topics)
+        .filter(|topic| topic.partitions.iter().any(|row| row.state == mirroring))
+        .map(|topic| topic.topic_name)
+        .collect()
 }

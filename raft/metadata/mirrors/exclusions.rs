@@ -1,37 +1,15 @@
 //! Keeps `mirror.topics.exclude` and the topics that a mirror copies apart. An exclusion never
 //! stops a topic, because only a stop shows the operator what the copy lacks.
 
-use std::sync::Arc;
-
 use mirror::patterns::PatternSet;
 
 use super::{mirror_config, patterns};
 use crate::metadata::error::Error;
-use crate::metadata::image::{ExplicitSettings, MetadataImage, Site, TopicImage};
-use crate::metadata::records::{Listing, ResourceKind};
+use crate::metadata::image::{ExplicitSettings, MetadataImage, Site};
+use crate::metadata::records::ResourceKind;
 
 /// Topics named in a refusal; the rest are counted.
 const NAMED_MAX: usize = 20;
-
-impl MetadataImage {
-    /// The protected topics of a mirror that have not moved here for good, as one has that is both
-    /// stopped and excluded. What the source does with such a topic no longer matters.
-    pub fn unmoved_topics<'a>(
-        &'a self,
-        mirror: &'a str,
-    ) -> impl Iterator<Item = &'a Arc<TopicImage>> + 'a {
-        let excluded = self.topic_patterns(mirror).map(|patterns| patterns.exclude);
-        let excluded = excluded.unwrap_or_default();
-        self.protected_topics(mirror)
-            .filter(move |topic| topic.is_running() || !excluded.matches(&topic.name))
-    }
-
-    /// Whether the `exclusions` keep a topic from being copied. They do not if it was started by
-    /// name.
-    pub fn excludes(&self, mirror: &str, exclusions: &PatternSet, topic: &str) -> bool {
-        exclusions.matches(topic) && self.mirrors.listing(mirror, topic) != Some(Listing::Explicit)
-    }
-}
 
 /// Checks that a mirror's new settings exclude no topic that a pattern has started, and that
 /// is neither paused nor stopped, and that their new patterns can match a topic.

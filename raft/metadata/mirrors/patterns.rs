@@ -1,6 +1,7 @@
 //! A mirror's lists of regular expressions: how they match, and how a Start or Stop changes them.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use config::schema::{Valid, split_list};
 use mirror::patterns::{PatternSet, TopicPatterns, check_possible, ends_discovery};
@@ -9,9 +10,9 @@ use crate::metadata::acl::{ACL_INCLUDE, AclRules};
 use crate::metadata::configs::config_changes;
 use crate::metadata::error::Error;
 use crate::metadata::features::{MIRROR_OWNERSHIP_FORMATS, MIRROR_PROTECTION_FORMATS};
-use crate::metadata::image::{ExplicitSettings, MetadataImage};
+use crate::metadata::image::{ExplicitSettings, MetadataImage, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
-use crate::metadata::records::{MetadataRecord, MirrorStoppedPatterns, ResourceKind};
+use crate::metadata::records::{Listing, MetadataRecord, MirrorStoppedPatterns, ResourceKind};
 
 const INCLUDE: &str = "mirror.topics.include";
 const EXCLUDE: &str = "mirror.topics.exclude";
@@ -90,6 +91,24 @@ impl MetadataImage {
     pub fn topic_patterns(&self, mirror: &str) -> Option<TopicPatterns> {
         let config = self.mirror_config(mirror).ok()?;
         TopicPatterns::new(&config.topics_include, &config.topics_exclude).ok()
+    }
+
+    /// The protected topics of a mirror that have not moved here for good, as one has that is both
+    /// stopped and excluded. What the source does with such a topic no longer matters.
+    pub fn unmoved_topics<'a>(
+        &'a self,
+        mirror: &'a str,
+    ) -> impl Iterator<Item = &'a Arc<TopicImage>> + 'a {
+        let excluded = self.topic_patterns(mirror).map(|patterns| patterns.exclude);
+        let excluded = excluded.unwrap_or_default();
+        self.protected_topics(mirror)
+            .filter(move |topic| topic.is_running() || !excluded.matches(&topic.name))
+    }
+
+    /// Whether the `exclusions` keep a topic from being copied. They do not if it was started by
+    /// name.
+    pub fn excludes(&self, mirror: &str, exclusions: &PatternSet, topic: &str) -> bool {
+        exclusions.matches(topic) && self.mirrors.listing(mirror, topic) != Some(Listing::Explicit)
     }
 
     /// The groups whose offsets a mirror copies; `None` as for [`Self::topic_patterns`].

@@ -277,6 +277,10 @@ impl StandbyStatus<'_> {
         };
         let mut example = finding.clone();
         example.items.truncate(1);
+        // Where space is short, a second choice is left to `--all`.
+        if remedy::exclusion_instead(&self.paste.connection.mirror, finding).is_some() {
+            example.remedy_argument = None;
+        }
         // A warning may be intended, so only `--all` offers its commands. But the copy of a
         // deleted topic stays until the operator decides, and direct clients hold up a failover.
         let needs_action = finding.severity.prevents_ready()
@@ -323,7 +327,7 @@ impl StandbyStatus<'_> {
             lines.push("  Afterwards, check the status again to see the others.".to_owned());
         }
         if let Some(other) = remedy::exclusion_instead(&self.paste.connection.mirror, finding) {
-            lines.push("  Or, to exclude them, run:".to_owned());
+            lines.push("  To exclude them instead, run:".to_owned());
             lines.push(self.paste.line(&other));
         }
         lines.join("\n")

@@ -125,11 +125,11 @@ pub fn has_cause(holdup: &Problem, awaited: &Problem) -> bool {
     matches!(holdup, Problem::OffsetsWait { cause, .. } if **cause == *awaited)
 }
 
-/// Whether the result of a sync says that offsets wait only for transactions that are not stuck.
+/// Whether the result of a sync says that offsets wait only for running transactions.
 /// A sync that has failed reports its last wait too, but that is then not the only reason.
 #[must_use]
 pub fn awaits_only_transactions(result: &Problem) -> bool {
-    let is_wait = |problem: &Problem| has_cause(problem, &Problem::AwaitedInTransaction);
+    let is_wait = |problem: &Problem| has_cause(problem, &Problem::AwaitedInRunningTransaction);
     let Problem::Remarks { problems } = result else { return is_wait(result) };
 
     let is_no_failure = |problem: &Problem| {
@@ -242,14 +242,16 @@ mod tests {
 
             let holdup = marks.holdup(|_| true, progress).unwrap();
 
-            assert_eq!(awaits_only_transactions(&holdup), is_only_transaction);
+            assert_eq!(has_cause(&holdup, &Problem::AwaitedInTransaction), is_only_transaction);
+            assert!(!awaits_only_transactions(&holdup), "the source has yet to confirm it");
             assert_eq!(marks.in_transaction(progress).0.len(), 1);
         }
     }
 
     #[test]
     fn transaction_does_not_excuse_a_sync_that_has_failed() {
-        let wait = watermarks(AT_NINE).holdup(|_| true, |_| mirroring(8, 9)).unwrap();
+        let cause = Problem::AwaitedInRunningTransaction.into();
+        let wait = Problem::OffsetsWait { topic: "job".to_owned(), partition: 0, cause };
         let with = |other| Problem::Remarks { problems: List::complete([wait.clone(), other]) };
         assert!(awaits_only_transactions(&with(Problem::SourceCoordinatorsHidden)));
         assert!(!awaits_only_transactions(&with(Problem::SourceUnreachable)));

@@ -26,6 +26,7 @@ pytestmark = pytest.mark.mirroring
 REFUSED = KafkaError.GROUP_AUTHORIZATION_FAILED
 RETRY = KafkaError.COORDINATOR_LOAD_IN_PROGRESS
 SETTINGS = {**QUICK, "group.initial.rebalance.delay.ms": 0}
+NO_OFFSETS_WHILE_PAUSED = {"mirror.groups.sync.after.records": "false"}
 
 
 @pytest.fixture(scope="module")
@@ -44,10 +45,10 @@ def primary():
 class Mirror:
     """A topic and its mirror, which have the same name. So has the group, unless one is given."""
 
-    def __init__(self, source, destination, name, partitions=1):
+    def __init__(self, source, destination, name, partitions=1, **settings):
         self.source, self.destination, self.name = source, destination, name
         self.cli = destination.mirrors()
-        self.cli.create(name, source.bootstrap)
+        self.cli.create(name, source.bootstrap, **settings)
         self.add(name, partitions)
 
     def add(self, topic, partitions=1):
@@ -336,7 +337,7 @@ def test_wait_for_records_is_still_named_when_the_source_is_dead(primary, copy, 
 
 
 def test_group_without_a_copy_is_not_accepted_when_the_source_dies(primary, copy, unique):
-    mirror = Mirror(primary, copy, unique("uncopied"))
+    mirror = Mirror(primary, copy, unique("uncopied"), **NO_OFFSETS_WHILE_PAUSED)
     mirror.pause()
     confluent.commit(primary, mirror.name, mirror.name, [5])
     assert_code(REFUSED, lambda: mirror.reset(100))
@@ -382,7 +383,8 @@ def test_local_group_keeps_its_offsets_beside_a_namesake_until_it_is_moved(sourc
         assert_code(REFUSED, lambda: commit(trial, TopicPartition(mirror.name, 1, 100)))
 
 
-def test_paused_mirror_refuses_a_group_that_it_has_not_copied_yet(mirror, source):
+def test_paused_mirror_refuses_a_group_that_it_has_not_copied_yet(source, copy, unique):
+    mirror = Mirror(source, copy, unique("paused"), **NO_OFFSETS_WHILE_PAUSED)
     mirror.pause()
     confluent.commit(source, f"{mirror.name}-new", mirror.name, [5])
     for group in mirror.name, f"{mirror.name}-new":

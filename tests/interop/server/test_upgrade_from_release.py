@@ -152,6 +152,7 @@ def test_offset_topic_is_copied_by_any_mix_of_releases_and_waits_once_all_are_ne
         roll(current, 1, 2, 3)
         mirrors.must("--pause", "--mirror", "m", "--topics", "output")
         mirrors.wait_state("m", "output", "PAUSED")
+        write_to_each_partition(source, "output", 1, 1)
         total = store_positions()
         harness.eventually(lambda: "output-0, which" in mirrors.notes("--describe"))
         assert copies.copied(mirrors, "m", "connect-offsets") == total - 6

@@ -166,7 +166,7 @@ def process(trip, cluster, group, offset):
 
 @pytest.mark.long
 def test_offsets_of_a_transaction_at_kafka_are_a_conflict_only_if_it_has_committed(trip, standby):
-    trip.mirror(settings=OFTEN)
+    trip.mirror(settings={**OFTEN, "mirror.groups.sync.after.records": "false"})
     aborted, committed = (Group(trip, it) for it in ("aborted", "committed"))
     # The copies on the standby fall behind, as they do in the last second before an outage.
     trip.cli.must(*trip.selection(), "--pause")

@@ -85,7 +85,7 @@ class Pair:
         if "THEIR-PASSWORD" in status:
             with pytest.raises(subprocess.CalledProcessError):
                 paste(status, self.standby.directory)
-        first_choice = status.split("\n  Or, ")[0]
+        first_choice = status.split("\n  To exclude them instead")[0]
         paste(first_choice.replace("THEIR-PASSWORD", "x"), self.standby.directory)
         self.reach("ready")
         harness.eventually(lambda: self.status("READY"), 60, interval=0.5)

@@ -222,7 +222,10 @@ async fn paste_advice(runner: &mut Runner<'_>, pasted: &mut Vec<HistoryStep>) ->
 
 /// The commands that a message names as a way to repair the mirror.
 fn advice(result: &CommandResult) -> impl Iterator<Item = HistoryStep> + use<> {
-    let steps = commands_in(&result.messages).into_iter().map(|line| as_step(&line));
+    // Excluding a topic instead would hide that the first command has not cured it.
+    let parts = result.messages.split("To exclude them instead").enumerate();
+    let lines = parts.flat_map(|(index, part)| commands_in(part).into_iter().skip(index.min(1)));
+    let steps = lines.map(|line| as_step(&line)).collect::<Vec<_>>().into_iter();
     steps.filter(|step| {
         step.command().is_some_and(|(_, line)| {
             // The mirror's user has all permissions, and deleting a topic is a decision.

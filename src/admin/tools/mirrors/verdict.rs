@@ -71,7 +71,7 @@ pub(super) async fn remarks(
             lines.push(format!("  That fixes {coverage} of the {} cases.", finding.count));
         }
         if let Some(exclusion) = remedy::exclusion_instead(mirror, finding) {
-            lines.push("  Or, to exclude them, run on the destination:".to_owned());
+            lines.push("  To exclude them instead, run on the destination:".to_owned());
             lines.push(command_line(&exclusion, destination));
         }
 

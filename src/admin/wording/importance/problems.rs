@@ -224,7 +224,7 @@ pub fn of_problem(problem: &Problem) -> Importance {
         | Problem::AwaitedNotMirroring
         | Problem::AwaitedEndUnknown
         | Problem::AwaitedInTransaction
-        | Problem::AwaitedInStuckTransaction
+        | Problem::AwaitedInRunningTransaction
         | Problem::AwaitedBehind
         | Problem::ImpossiblePatterns { .. }
         | Problem::CommitsConflict { .. }

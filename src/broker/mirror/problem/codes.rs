@@ -174,7 +174,7 @@ codes! {
         AwaitedNotMirroring = "awaited-not-mirroring",
         AwaitedEndUnknown = "awaited-end-unknown",
         AwaitedInTransaction = "awaited-in-transaction",
-        AwaitedInStuckTransaction = "awaited-in-stuck-transaction",
+        AwaitedInRunningTransaction = "awaited-in-running-transaction",
         AwaitedBehind = "awaited-behind",
         CommitsConflict { groups: List<String> } = "commits-conflict",
         CommitsDenied { groups: List<String> } = "commits-denied",

@@ -3,16 +3,18 @@
 use std::time::Duration;
 
 use mirror::problem::{List, Problem};
+use mirror::watermarks::has_cause;
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use protocol::messages::check_mirror_source_request::SourceCheck;
-use protocol::messages::{CheckMirrorRequest, CopyMirrorOffsetsRequest};
+use protocol::messages::pause_mirror_topics_request::PauseMirrorTopic;
+use protocol::messages::{CheckMirrorRequest, CopyMirrorOffsetsRequest, PauseMirrorTopicsRequest};
 use tokio::time::sleep;
 
 use super::application::{POSITIONS, visible_values};
 use super::{INVOICES, Offsets, Processing};
 use crate::harness::mirroring::operator::MIRROR;
-use crate::harness::mirroring::pair;
+use crate::harness::mirroring::pair::{self, Pair};
 use crate::harness::mirroring::site::{TOPIC, retry};
 
 /// Enough for several copies of offsets.
@@ -147,21 +149,55 @@ fn new_group_gets_the_log_start_while_its_offset_waits_and_the_stop_names_it() {
 }
 
 #[test]
-fn offsets_in_a_paused_topic_follow_until_it_lacks_records() {
+fn offsets_follow_while_all_topics_are_paused_until_one_lacks_records() {
     run(Offsets::AfterRecords, async |processing| {
-        processing.pair.standby.pause().await;
-        sleep(A_WHILE).await;
-        processing.process(&TopicPartition::new(INVOICES, 0)).await;
-        processing.commit().await;
-        processing.wait_for_positions().await;
+        processing.set("mirror.groups.include", ".*").await;
+        let Pair { source, standby, .. } = &*processing.pair;
+        let topics = [TOPIC, POSITIONS, INVOICES]
+            .map(|name| PauseMirrorTopic { topic_name: name.to_owned(), ..Default::default() });
+        let request =
+            PauseMirrorTopicsRequest { mirror_name: MIRROR.to_owned(), topics: topics.into() };
+        standby.call_any(request).await.unwrap();
+        processing.wait_for_state("PAUSED").await;
+        for offset in [20, 5] {
+            source.commit(0, offset).await;
+            processing.wait_for_offset(offset).await;
+        }
 
-        processing.pair.write(1).await;
-        processing.pair.source.commit_for("new", 0, 20).await;
-        processing.pair.source.commit(0, 20).await;
+        source.write(&TopicPartition::new(INVOICES, 0), BatchBuilder::new(), &[1]).await.unwrap();
+        source.commit_for("new", 0, 20).await;
+        source.commit(0, 20).await;
         sleep(A_WHILE).await;
-        assert_eq!(processing.pair.standby.committed(0).await, Some(1));
-        assert_eq!(processing.pair.standby.committed_by("new", 0).await, Some(0));
+        assert_eq!(standby.committed(0).await, Some(5));
+        assert_eq!(standby.committed_by("new", 0).await, Some(0));
     });
+}
+
+#[test]
+fn open_transaction_is_excused_only_if_the_source_shows_it_as_running() {
+    for is_running in [true, false] {
+        run(Offsets::AfterRecords, async |processing| {
+            processing.process(&TopicPartition::new(INVOICES, 1)).await;
+            processing.pair.source.commit(0, 1).await;
+            sleep(Duration::from_secs(1)).await;
+            if !is_running {
+                processing.delay_partition_1().await;
+                processing.commit().await;
+            }
+            sleep(2 * A_WHILE).await;
+
+            let response = processing.describe().await.unwrap();
+            let syncs = response.mirrors[0].syncs.iter();
+            let results: Vec<_> =
+                syncs.filter_map(|sync| sync.last_error.as_ref()).map(Problem::decode).collect();
+            let expected = if is_running {
+                Problem::AwaitedInRunningTransaction
+            } else {
+                Problem::AwaitedInTransaction
+            };
+            assert!(results.iter().any(|result| has_cause(result, &expected)), "{results:?}");
+        });
+    }
 }
 
 #[test]

@@ -33,6 +33,7 @@ fn verdict_names_what_any_broker_has_refused_to_create_and_what_a_dot_excludes()
         for topic in ["pii.raw", "pii-raw"] {
             desk.pair.source.create_topic(topic, 1).await;
         }
+        desk.pair.source.create_topic("new-3", 1).await;
         let admin = desk.tool.standby().admin;
         for broker in admin.brokers().await.unwrap() {
             let request = MetadataRequest {
@@ -49,7 +50,7 @@ fn verdict_names_what_any_broker_has_refused_to_create_and_what_a_dot_excludes()
         let status = desk.standby("status --all").await;
 
         let items = |code| status.finding(code).expect(code).items;
-        assert_eq!(items("topic-names-reserved"), ["new-1", "new-2", "new-3"].map(Item::topic));
+        assert_eq!(items("topic-names-reserved"), ["new-1", "new-2"].map(Item::topic));
         assert_eq!(items("exclusions-match-others"), [Item::topic("pii-raw")]);
     });
 }
