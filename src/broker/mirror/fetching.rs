@@ -61,13 +61,16 @@ impl FetchEngine {
     /// Applies an event to one partition, and returns what to do, in order.
     pub fn step(&mut self, id: TopicIdPartition, event: Event) -> Vec<Effect> {
         let partition = self.partitions.entry(id).or_default();
-        let mut step =
-            Step { broker: self.broker, last_ticket: &mut self.last_ticket, effects: Vec::new() };
-        partition.apply(event, &mut step);
+        let mut cx = EventContext {
+            broker: self.broker,
+            last_ticket: &mut self.last_ticket,
+            effects: Vec::new(),
+        };
+        partition.apply(event, &mut cx);
         if partition.is_finished() {
             self.partitions.remove(&id);
         }
-        step.effects
+        cx.effects
     }
 }
 
@@ -79,7 +82,7 @@ impl Ticket {
 }
 
 /// What a partition needs of its engine while it handles one event.
-struct Step<'a> {
+struct EventContext<'a> {
     broker: i32,
     last_ticket: &'a mut Ticket,
     effects: Vec<Effect>,

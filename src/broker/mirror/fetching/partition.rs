@@ -26,7 +26,7 @@ use super::effects::Effect;
 use super::events::{
     AppendFault, Continuation, Delivery, Event, LocalLog, Outcome, Receipt, SourceLeader,
 };
-use super::{Step, Ticket};
+use super::{EventContext, Ticket};
 use crate::machine::{FetchEvent, MirrorEvent, SourceError, SourceEvent};
 
 /// The pauses after failed appends. Without jitter, partitions that failed together share a
@@ -203,32 +203,32 @@ impl FetchedPartition {
         self.source_epoch != LeaderEpoch::NONE
     }
 
-    pub(super) fn apply(&mut self, event: Event, step: &mut Step<'_>) {
+    pub(super) fn apply(&mut self, event: Event, cx: &mut EventContext<'_>) {
         match event {
             Event::Assigned { leader_epoch, source_epoch, is_compared } => {
-                self.on_assigned(leader_epoch, source_epoch, is_compared, step);
+                self.on_assigned(leader_epoch, source_epoch, is_compared, cx);
             }
             Event::Released => {
                 self.disown_append();
                 *self = FetchedPartition { append: self.append.take(), ..Self::default() };
             }
             Event::Refused(error) if self.state != State::Released => {
-                self.end(SourceEvent::Failed(error), step);
+                self.end(SourceEvent::Failed(error), cx);
             }
             Event::Interrupted { failed_at, proven_before } => {
-                self.on_interrupted(failed_at, proven_before, step);
+                self.on_interrupted(failed_at, proven_before, cx);
             }
             Event::ReaderStarted => {
                 if let State::Fetching(position) = self.state {
-                    self.enter(State::ReadingAhead(position), step);
+                    self.enter(State::ReadingAhead(position), cx);
                 }
             }
             Event::Finished(ticket, outcome) if self.awaits(ticket) => {
                 // The responses to earlier fetches are older than this one.
                 self.since = ticket;
-                self.on_finished(outcome, step);
+                self.on_finished(outcome, cx);
             }
-            Event::Appended(ticket, result) => self.on_appended(ticket, result, step),
+            Event::Appended(ticket, result) => self.on_appended(ticket, result, cx),
             Event::Refused(_) | Event::Finished(..) => {}
         }
     }
@@ -238,7 +238,7 @@ impl FetchedPartition {
         leader_epoch: LeaderEpoch,
         source_epoch: LeaderEpoch,
         is_compared: bool,
-        step: &mut Step<'_>,
+        cx: &mut EventContext<'_>,
     ) {
         let is_same_leader = self.is_fenced() && self.source_epoch == source_epoch;
         let agreement = self.agreement.filter(|_| is_same_leader);
@@ -246,76 +246,76 @@ impl FetchedPartition {
         *self =
             FetchedPartition { append, agreement, leader_epoch, source_epoch, ..Self::default() };
         if is_compared && agreement.is_none() {
-            self.agree(LeaderEpoch::NONE, step);
+            self.agree(LeaderEpoch::NONE, cx);
         }
-        self.start_over(step);
+        self.start_over(cx);
     }
 
     fn on_interrupted(
         &mut self,
         failed_at: Ticket,
         proven_before: Option<Ticket>,
-        step: &mut Step<'_>,
+        cx: &mut EventContext<'_>,
     ) {
         let proven_before = proven_before.filter(|_| self.is_fenced()).unwrap_or_default();
         if self.agreement.take_if(|agreement| agreement.changed_at >= proven_before).is_some() {
-            step.effects.push(Effect::RenewSession);
-            self.start_over(step);
+            cx.effects.push(Effect::RenewSession);
+            self.start_over(cx);
         } else if self.state == State::Comparing && self.since < failed_at {
             // Some of its answers may be from before the interruption.
-            self.start_over(step);
+            self.start_over(cx);
         }
     }
 
-    fn on_finished(&mut self, outcome: Outcome, step: &mut Step<'_>) {
+    fn on_finished(&mut self, outcome: Outcome, cx: &mut EventContext<'_>) {
         match outcome {
-            Outcome::LogRead(log) => self.on_log_read(log, step),
+            Outcome::LogRead(log) => self.on_log_read(log, cx),
             Outcome::Compared(Continuation::Possible { forgotten_epoch }) => {
-                self.agree(forgotten_epoch, step);
-                self.start_over(step);
+                self.agree(forgotten_epoch, cx);
+                self.start_over(cx);
             }
-            Outcome::Compared(Continuation::Impossible(event)) => self.end(event, step),
+            Outcome::Compared(Continuation::Impossible(event)) => self.end(event, cx),
             Outcome::StartFound { source_start, epoch, log, keeps_records }
                 if keeps_records && source_start > log.end =>
             {
                 let epoch = epoch.max(log.last_epoch);
                 self.gap = Some(Gap { from: log.end, to: source_start, epoch });
-                step.effects.push(Effect::RenewSession);
-                self.start_over(step);
+                cx.effects.push(Effect::RenewSession);
+                self.start_over(cx);
             }
             Outcome::StartFound { source_start, log, .. } => {
-                self.end(FetchEvent::OutOfRange { source_start, log_end: log.end }, step);
+                self.end(FetchEvent::OutOfRange { source_start, log_end: log.end }, cx);
             }
-            Outcome::PauseOver => self.on_pause_over(step),
-            Outcome::Fetched(delivery) => self.on_fetched(delivery, step),
+            Outcome::PauseOver => self.on_pause_over(cx),
+            Outcome::Fetched(delivery) => self.on_fetched(delivery, cx),
             Outcome::OutOfRange => {
                 self.gap = None;
-                let ticket = self.enter(State::FindingStart, step);
-                step.effects.push(Effect::FindStart(ticket));
+                let ticket = self.enter(State::FindingStart, cx);
+                cx.effects.push(Effect::FindStart(ticket));
             }
-            Outcome::Moved(leader) => self.on_moved(leader, step),
-            Outcome::Unknown(pause) => self.pause(pause, step),
-            Outcome::Failed(event) => self.end(event, step),
+            Outcome::Moved(leader) => self.on_moved(leader, cx),
+            Outcome::Unknown(pause) => self.pause(pause, cx),
+            Outcome::Failed(event) => self.end(event, cx),
             // It ends at anything unexpected, so that counts as an interruption.
             Outcome::ReaderEnded => {
                 self.agreement = None;
-                self.start_over(step);
+                self.start_over(cx);
             }
         }
     }
 
-    fn on_log_read(&mut self, log: LocalLog, step: &mut Step<'_>) {
+    fn on_log_read(&mut self, log: LocalLog, cx: &mut EventContext<'_>) {
         // A late copy begins as if the source had nothing older.
         if log.end == Offset::ZERO && log.copy_start > Offset::ZERO {
             let source_start = log.copy_start;
-            return self.end(FetchEvent::OutOfRange { source_start, log_end: log.end }, step);
+            return self.end(FetchEvent::OutOfRange { source_start, log_end: log.end }, cx);
         }
         if !log.has_history && self.agreement.is_none() {
-            self.agree(LeaderEpoch::NONE, step);
+            self.agree(LeaderEpoch::NONE, cx);
         }
         let Some(Agreement { forgotten_epoch, .. }) = self.agreement else {
-            let ticket = self.enter(State::Comparing, step);
-            return step.effects.push(Effect::Compare(ticket));
+            let ticket = self.enter(State::Comparing, cx);
+            return cx.effects.push(Effect::Compare(ticket));
         };
 
         self.gap.take_if(|gap| gap.from != log.end);
@@ -323,22 +323,22 @@ impl FetchedPartition {
         // A leader would report an epoch that it has forgotten as a divergence.
         let last_epoch =
             if log.last_epoch == forgotten_epoch { LeaderEpoch::NONE } else { log.last_epoch };
-        self.enter(State::Fetching(Position { offset, last_epoch }), step);
+        self.enter(State::Fetching(Position { offset, last_epoch }), cx);
     }
 
-    fn on_pause_over(&mut self, step: &mut Step<'_>) {
+    fn on_pause_over(&mut self, cx: &mut EventContext<'_>) {
         if let State::AtLimit(position) = self.state {
-            self.enter(State::Fetching(position), step);
+            self.enter(State::Fetching(position), cx);
             return;
         }
         if !self.is_fenced() {
             // Another broker may have led meanwhile.
             self.agreement = None;
         }
-        self.start_over(step);
+        self.start_over(cx);
     }
 
-    fn on_fetched(&mut self, delivery: Delivery, step: &mut Step<'_>) {
+    fn on_fetched(&mut self, delivery: Delivery, cx: &mut EventContext<'_>) {
         let Delivery { append, next, exceeded_limit, receipt } = delivery;
         let Some(before) = self.position().filter(|_| self.append.is_none()) else { return };
         // All batches of a reader have one ticket, so only their offsets tell them apart.
@@ -349,42 +349,42 @@ impl FetchedPartition {
 
         let position = next.map_or(before, |(offset, last_epoch)| Position { offset, last_epoch });
         if let Some(agreement) = self.agreement.as_mut().filter(|_| next.is_some()) {
-            agreement.changed_at = step.last_ticket.advance();
+            agreement.changed_at = cx.last_ticket.advance();
         }
         if receipt.halt.is_some() {
             // Not parked yet: if the append fails, these batches are fetched again.
-            self.enter(State::AwaitingLog, step);
+            self.enter(State::AwaitingLog, cx);
         } else if let Some(limit) = exceeded_limit {
-            let ticket = self.enter(State::AtLimit(position), step);
-            step.effects.push(Effect::WatchLimit(ticket, limit));
+            let ticket = self.enter(State::AtLimit(position), cx);
+            cx.effects.push(Effect::WatchLimit(ticket, limit));
         } else if let State::ReadingAhead(_) = self.state {
             self.state = State::ReadingAhead(position);
         } else if next.is_some() {
-            self.enter(State::Fetching(position), step);
+            self.enter(State::Fetching(position), cx);
         }
 
-        let Some(append) = append else { return self.confirm(receipt, None, step) };
-        let ticket = step.last_ticket.advance();
+        let Some(append) = append else { return self.confirm(receipt, None, cx) };
+        let ticket = cx.last_ticket.advance();
         self.append = Some(PendingAppend { ticket, receipt: Some(receipt) });
-        step.effects.push(Effect::Append(ticket, append));
+        cx.effects.push(Effect::Append(ticket, append));
     }
 
-    fn on_moved(&mut self, leader: Option<SourceLeader>, step: &mut Step<'_>) {
-        let this_broker = Some(step.broker);
+    fn on_moved(&mut self, leader: Option<SourceLeader>, cx: &mut EventContext<'_>) {
+        let this_broker = Some(cx.broker);
         match leader {
             Some(SourceLeader { broker, epoch })
                 if broker == this_broker && epoch > self.source_epoch =>
             {
                 self.source_epoch = epoch;
                 self.agreement = None;
-                step.effects.push(Effect::Notify(FetchEvent::EpochSeen { epoch }.into()));
-                self.start_over(step);
+                cx.effects.push(Effect::Notify(FetchEvent::EpochSeen { epoch }.into()));
+                self.start_over(cx);
             }
             Some(_) | None => {
-                self.park(step);
+                self.park(cx);
                 // A broker that names itself in the epoch it refused is outdated.
                 let elsewhere = leader.filter(|leader| leader.broker != this_broker);
-                step.effects.push(Effect::ReportMoved(elsewhere));
+                cx.effects.push(Effect::ReportMoved(elsewhere));
             }
         }
     }
@@ -393,81 +393,86 @@ impl FetchedPartition {
         &mut self,
         ticket: Ticket,
         result: Result<Offset, AppendFault>,
-        step: &mut Step<'_>,
+        cx: &mut EventContext<'_>,
     ) {
         let Some(append) = self.append.take_if(|append| append.ticket == ticket) else { return };
         match (append.receipt, result) {
-            (Some(receipt), Ok(log_end)) => self.confirm(receipt, Some(log_end), step),
-            (Some(receipt), Err(fault)) => self.on_append_failed(fault, &receipt, step),
+            (Some(receipt), Ok(log_end)) => self.confirm(receipt, Some(log_end), cx),
+            (Some(receipt), Err(fault)) => self.on_append_failed(fault, &receipt, cx),
             // Only now is its log end known.
-            (None, _) if self.state == State::AwaitingLog => self.start_over(step),
+            (None, _) if self.state == State::AwaitingLog => self.start_over(cx),
             (None, _) => {}
         }
     }
 
-    fn on_append_failed(&mut self, fault: AppendFault, receipt: &Receipt, step: &mut Step<'_>) {
+    fn on_append_failed(
+        &mut self,
+        fault: AppendFault,
+        receipt: &Receipt,
+        cx: &mut EventContext<'_>,
+    ) {
         let backlog = Effect::ReportBacklog { high_watermark: receipt.high_watermark };
         match fault {
-            AppendFault::NotMirroring => self.park(step),
+            AppendFault::NotMirroring => self.park(cx),
             AppendFault::DiskFull => {
-                step.effects.push(backlog);
-                self.pause(DISK_FULL_PAUSE, step);
+                cx.effects.push(backlog);
+                self.pause(DISK_FULL_PAUSE, cx);
             }
             // The first batch lies over the end of the copy. A comparison finds out whether the
             // source has lost records there.
             AppendFault::Misplaced { log_end, .. } if log_end == Some(receipt.fetched_from) => {
-                self.end(FetchEvent::Diverged, step);
+                self.end(FetchEvent::Diverged, cx);
             }
             AppendFault::Misplaced { reason, .. } if self.failures >= FAILURES_MAX => {
-                self.end(SourceEvent::Failed(SourceError::Other { reason }), step);
+                self.end(SourceEvent::Failed(SourceError::Other { reason }), cx);
             }
             AppendFault::Busy | AppendFault::Misplaced { .. } => {
-                step.effects.push(backlog);
+                cx.effects.push(backlog);
                 self.failures = self.failures.saturating_add(1);
-                self.pause(APPEND_BACKOFF.delay(self.failures, 0), step);
+                self.pause(APPEND_BACKOFF.delay(self.failures, 0), cx);
             }
-            AppendFault::Rejected(event) => self.end(event, step),
+            AppendFault::Rejected(event) => self.end(event, cx),
         }
     }
 
     /// Reports a successful fetch, once its batches are in the log.
-    fn confirm(&mut self, receipt: Receipt, log_end: Option<Offset>, step: &mut Step<'_>) {
+    fn confirm(&mut self, receipt: Receipt, log_end: Option<Offset>, cx: &mut EventContext<'_>) {
         let Receipt { high_watermark, epoch, halt, .. } = receipt;
         let is_first = !self.has_succeeded();
         let reported = self.reported_epoch.unwrap_or(LeaderEpoch::NONE);
         self.reported_epoch = Some(reported.max(epoch));
         self.failures = 0;
 
-        step.effects.push(Effect::ReportProgress { high_watermark, epoch, log_end, is_first });
+        cx.effects.push(Effect::ReportProgress { high_watermark, epoch, log_end, is_first });
         if is_first {
-            step.effects.push(Effect::Notify(FetchEvent::Succeeded.into()));
+            cx.effects.push(Effect::Notify(FetchEvent::Succeeded.into()));
         }
         if epoch > reported {
-            step.effects.push(Effect::Notify(FetchEvent::EpochSeen { epoch }.into()));
+            cx.effects.push(Effect::Notify(FetchEvent::EpochSeen { epoch }.into()));
         }
         if let Some(event) = halt {
-            self.end(event, step);
+            self.end(event, cx);
         }
     }
 
     /// Changes the state, which makes all earlier requests, queries and timers stale.
-    fn enter(&mut self, state: State, step: &mut Step<'_>) -> Ticket {
+    fn enter(&mut self, state: State, cx: &mut EventContext<'_>) -> Ticket {
         self.state = state;
-        self.since = step.last_ticket.advance();
+        self.since = cx.last_ticket.advance();
         self.since
     }
 
-    fn agree(&mut self, forgotten_epoch: LeaderEpoch, step: &mut Step<'_>) {
-        let changed_at = step.last_ticket.advance();
+    fn agree(&mut self, forgotten_epoch: LeaderEpoch, cx: &mut EventContext<'_>) {
+        let changed_at = cx.last_ticket.advance();
         self.agreement = Some(Agreement { forgotten_epoch, changed_at });
     }
 
     /// Continues from the log's end, which is unknown while an append is in flight.
-    fn start_over(&mut self, step: &mut Step<'_>) {
-        let ticket = self.enter(State::AwaitingLog, step);
+    fn start_over(&mut self, cx: &mut EventContext<'_>) {
+        let ticket = self.enter(State::AwaitingLog, cx);
         self.disown_append();
         if self.append.is_none() {
-            step.effects.push(Effect::ReadLog(ticket));
+            cx.effects.push(Effect::ReadLog(ticket));
         }
     }
 
@@ -477,22 +482,22 @@ impl FetchedPartition {
         }
     }
 
-    fn pause(&mut self, pause: Duration, step: &mut Step<'_>) {
+    fn pause(&mut self, pause: Duration, cx: &mut EventContext<'_>) {
         if self.state != State::Parked {
-            let ticket = self.enter(State::Paused, step);
-            step.effects.push(Effect::SetTimer(ticket, pause));
+            let ticket = self.enter(State::Paused, cx);
+            cx.effects.push(Effect::SetTimer(ticket, pause));
         }
     }
 
     /// Anything may happen to either log before the next assignment.
-    fn park(&mut self, step: &mut Step<'_>) {
-        self.enter(State::Parked, step);
+    fn park(&mut self, cx: &mut EventContext<'_>) {
+        self.enter(State::Parked, cx);
         self.agreement = None;
     }
 
-    /// Leaves the next step to the partition's state machine.
-    fn end(&mut self, event: impl Into<MirrorEvent>, step: &mut Step<'_>) {
-        self.park(step);
-        step.effects.push(Effect::Notify(event.into()));
+    /// Leaves the next cx to the partition's state machine.
+    fn end(&mut self, event: impl Into<MirrorEvent>, cx: &mut EventContext<'_>) {
+        self.park(cx);
+        cx.effects.push(Effect::Notify(event.into()));
     }
 }

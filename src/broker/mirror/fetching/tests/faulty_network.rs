@@ -47,10 +47,11 @@ fn action() -> impl Strategy<Value = Action> {
     let rarely = || proptest::bool::weighted(0.2);
     prop_oneof![
         4 => Just(Action::Write),
-        1 => any::<bool>().prop_map(|is_election| Action::LoseTail { is_election }),
+        2 => any::<bool>().prop_map(|is_election| Action::LoseTail { is_election }),
         1 => Just(Action::Assign),
         1 => rarely().prop_map(|releases| if releases { Action::Release } else { Action::Write }),
-        6 => (rarely(), rarely()).prop_map(|(halts, is_limited)| Action::Fetch { halts, is_limited }),
+        6 => (rarely(), rarely())
+            .prop_map(|(halts, is_limited)| Action::Fetch { halts, is_limited }),
         6 => (0..8_usize).prop_map(Action::Deliver),
         3 => (0..8_usize).prop_map(Action::Repeat),
         1 => (0..8_usize).prop_map(Action::Lose),
@@ -119,7 +120,9 @@ impl World {
             Effect::ReadLog(ticket) => (ticket, Outcome::LogRead(self.local_log())),
             Effect::Compare(ticket) => (ticket, self.refusal().unwrap_or_else(|| self.compare())),
             Effect::FindStart(ticket) => {
-                let (source_start, epoch, log) = (Offset::ZERO, LeaderEpoch(0), self.local_log());
+                let source_start = Offset::ZERO;
+                let epoch = LeaderEpoch(0);
+                let log = self.local_log();
                 (ticket, Outcome::StartFound { source_start, epoch, log, keeps_records: true })
             }
             Effect::SetTimer(ticket, _) | Effect::WatchLimit(ticket, _) => {
@@ -170,7 +173,8 @@ impl World {
         }
         let records = &self.source[..self.source.len().min(from + 2)];
         let has_batches = records.len() > from;
-        let (high_watermark, epoch) = (end_of(&self.source), LeaderEpoch(0));
+        let high_watermark = end_of(&self.source);
+        let epoch = LeaderEpoch(0);
         let halt = halts.then_some(FetchEvent::EpochTooHigh { epoch }.into());
         let batches = Bytes::copy_from_slice(records);
         Outcome::Fetched(Delivery {
@@ -229,7 +233,8 @@ impl World {
             self.copy.clear();
         }
         self.is_reported = false;
-        let (leader_epoch, source_epoch) = (LeaderEpoch(1_000), self.source_epoch);
+        let leader_epoch = LeaderEpoch(1_000);
+        let source_epoch = self.source_epoch;
         self.step(Event::Assigned { leader_epoch, source_epoch, is_compared: false });
     }
 

@@ -39,13 +39,15 @@ impl Words<'_> {
     }
 
     fn log(&self) -> LocalLog {
-        let (end, copy_start) = (self.offset("end="), self.offset("copy-start="));
+        let end = self.offset("end=");
+        let copy_start = self.offset("copy-start=");
         let last_epoch = self.epoch("last-epoch=");
         LocalLog { end, last_epoch, has_history: end > Offset::ZERO, copy_start }
     }
 
     fn delivery(&self) -> Delivery {
-        let (fetched_from, to) = (self.offset("from="), self.offset("to="));
+        let fetched_from = self.offset("from=");
+        let to = self.offset("to=");
         let epoch = self.epoch("epoch=");
         let halt = self.has("halts").then_some(FetchEvent::EpochTooHigh { epoch }.into());
         Delivery {
@@ -75,7 +77,8 @@ fn outcome(name: &str, words: &Words<'_>) -> Outcome {
         "records" => Outcome::Fetched(words.delivery()),
         "out-of-range" => Outcome::OutOfRange,
         "moved" => {
-            let (broker, epoch) = (words.value("broker="), words.epoch("epoch="));
+            let broker = words.value("broker=");
+            let epoch = words.epoch("epoch=");
             Outcome::Moved(Some(SourceLeader { broker, epoch }))
         }
         "unknown" => Outcome::Unknown(Duration::from_secs(1)),
@@ -103,7 +106,8 @@ fn event(name: &str, words: &Words<'_>) -> Event {
         "append-busy" => appended(Err(AppendFault::Busy)),
         "disk-full" => appended(Err(AppendFault::DiskFull)),
         "misplaced" => {
-            let (log_end, reason) = (Some(words.offset("end=")), "misplaced".to_owned());
+            let log_end = Some(words.offset("end="));
+            let reason = "misplaced".to_owned();
             appended(Err(AppendFault::Misplaced { log_end, reason }))
         }
         _ => Event::Finished(ticket.unwrap(), outcome(name, words)),
