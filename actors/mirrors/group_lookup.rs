@@ -76,6 +76,11 @@ pub(crate) async fn compare_groups(
     let topics: BTreeMap<&str, TopicId> = mirrored.map(|topic| (&*topic.name, topic.id)).collect();
     let ids = image.by_source_id(topics.values().copied());
     for comparison in &mut comparisons {
+        // Only a drain needs this, and a failback may compare very many groups.
+        if comparison.has_moved {
+            continue;
+        }
+
         let group = comparison.group_id.clone();
         let is_share = shares.contains(&group);
         match Box::pin(fetch_group(&context.client, &group, is_share, &|_| true)).await? {

@@ -49,10 +49,10 @@ use std::time::Duration;
 
 use config::MirrorFetchConfig;
 use mirror::SourceError;
-use mirror::fetching::{Event, FetchEngine, SourceLeader, Ticket};
+use mirror::fetching::{Append, Event, FetchEngine, SourceLeader, Ticket};
 use net::Client;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, TimestampMs, TopicId, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicIdPartition};
 use protocol::messages::fetch_response::PartitionData;
 use ractor::{ActorRef, DerivedActorRef, RpcReplyPort};
 use tokio::sync::oneshot;
@@ -190,6 +190,17 @@ impl MirrorFetcherState {
         if let Some(outcome) = outcome {
             self.step(id, Event::Finished(ticket, outcome));
         }
+    }
+
+    /// Starts to append one partition's records. The result goes to `on_appended`.
+    fn begin_append(&mut self, id: TopicIdPartition, ticket: Ticket, append: Append) {
+        standby::on_records(self, id, &append.batches);
+        let outstanding = Outstanding::start(self, id, ticket, append);
+        self.outstanding.insert(id, outstanding);
+    }
+
+    fn on_first_success(&self, id: TopicIdPartition, source_end: Offset) {
+        standby::on_first_success(self, id, source_end);
     }
 
     fn on_appended(

@@ -84,7 +84,12 @@ impl SourceTopics {
             match timeout_at(deadline, attempt).await {
                 Ok(Ok((context, scan))) => topics.add(context, scan),
                 Ok(Err(Error::Problem(Problem::ClusterChanged { .. }))) => is_other_cluster = true,
-                Ok(Err(_)) | Err(_) => {}
+                // A broker that fetches nothing learns of an outage only from a probe.
+                Ok(Err(_)) | Err(_) => {
+                    if let Some(handle) = mirrors.get(mirror) {
+                        drop(handle.probe_source(RETRY_PAUSE).await);
+                    }
+                }
             }
 
             let is_unusable = is_other_cluster

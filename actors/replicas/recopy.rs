@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use protocol::batch;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, NodeId, Offset, TimestampMs};
+use protocol::ids::{LeaderEpoch, NodeId, Offset};
 use protocol::messages::fetch_response::PartitionData;
 use raft::{MetadataImage, MirrorDesired, MirrorRole, PartitionImage, TruncationCause};
 use storage::{ReadView, Successor, WholeSuccessor};
@@ -97,12 +97,7 @@ impl FollowerCopy<'_> {
 
         let image = self.host.image();
         let Some(partition) = self.marked(&image) else { return Ok(()) };
-        // The others are those of stops and swaps.
-        let last = partition
-            .history
-            .truncations
-            .iter()
-            .rfind(|entry| entry.swap.is_none() && entry.time != TimestampMs::NONE);
+        let last = partition.history.truncations.iter().rfind(|entry| entry.follows_source());
         let truncation = last.map_or(0, |last| last.number);
         let is_followed =
             aligned.is_some_and(|known| (known.leader, known.truncation) == (leader, truncation));
@@ -140,6 +135,7 @@ impl FollowerCopy<'_> {
             };
 
             self.partition.replace_log(leader_epoch, successor, to).await?;
+            tracing::info!(log = %view.id(), "replaced the compacted log, to follow its leader");
             break;
         }
 

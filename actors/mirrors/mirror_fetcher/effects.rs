@@ -11,9 +11,8 @@ use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 use storage::ReadView;
 use storage::epochs::EpochStart;
 
-use super::appends::Outstanding;
 use super::offset_topics::{self, AwaitedLimit};
-use super::{FetcherReport, MirrorFetcherMsg, MirrorFetcherState, gap, history_check, standby};
+use super::{FetcherReport, MirrorFetcherMsg, MirrorFetcherState, gap, history_check};
 use crate::mirrors::source::{self, CallError};
 use crate::replicas::fetch_session::FetchPosition;
 use crate::runtime::tasks::AbortOnDrop;
@@ -128,11 +127,7 @@ impl MirrorFetcherState {
                 None => self.step(id, Event::Finished(ticket, Outcome::Unknown(CLOSED_LOG_PAUSE))),
             },
             Effect::FindStart(ticket) => self.find_log_start(id, ticket),
-            Effect::Append(ticket, append) => {
-                standby::on_records(self, id, &append.batches);
-                let outstanding = Outstanding::start(self, id, ticket, append);
-                self.outstanding.insert(id, outstanding);
-            }
+            Effect::Append(ticket, append) => self.begin_append(id, ticket, append),
             Effect::SetTimer(ticket, pause) => {
                 let timeout = MirrorFetcherMsg::Answered(id, ticket, Answer::PauseOver);
                 self.tasks.send_after(pause, timeout);
@@ -145,7 +140,7 @@ impl MirrorFetcherState {
             Effect::ReportProgress { high_watermark, epoch, log_end, is_first } => {
                 self.record_lag(id, high_watermark, epoch, log_end);
                 if is_first {
-                    standby::on_first_success(self, id, high_watermark);
+                    self.on_first_success(id, high_watermark);
                 }
             }
             Effect::ReportBacklog { high_watermark } => self.report_backlog(id, high_watermark),

@@ -142,7 +142,10 @@ pub(in crate::mirrors) async fn deleted(
     let visit = |copies: Copies, at_source: &GroupOffsets| {
         for (group, mut origins) in copies.into_iter().filter(|(name, _)| included.matches(name)) {
             let Some(source_offsets) = at_source.get(&group) else {
-                let message = "the source has not returned the group's offsets".to_owned();
+                let message = "the source does not return this group's offsets; if that lasts, \
+                               give the mirror's user DESCRIBE on the group, or add it to \
+                               mirror.groups.exclude"
+                    .to_owned();
                 unknown.push(Problem::ItemRefused { item: group, message }.into());
                 continue;
             };

@@ -20,10 +20,13 @@ pub(in crate::mirrors) struct OwnGroups {
 }
 
 /// A group's offsets at the source, as this broker first read them after the group's move.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct LeftBehind {
     pub(super) move_number: i32,
     pub(super) offsets: BTreeMap<TopicIdPartition, i64>,
+    /// The partitions in which it had no offset here then, until it has got the source's. No other
+    /// offset of the group is copied.
+    pub(super) gaps: BTreeSet<TopicIdPartition>,
 }
 
 impl OwnGroups {

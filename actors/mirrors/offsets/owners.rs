@@ -54,19 +54,13 @@ pub(super) fn remove_own(
         } else if !is_share && !has_begun_here(group, stored) {
             // A share group's start offsets also follow the source's retention.
             let earlier = syncs.own_groups.lock().left_behind.get(group).cloned();
-            let mut left = earlier
-                .filter(|left| left.move_number == last_move.number)
-                .unwrap_or(LeftBehind { move_number: last_move.number, offsets: BTreeMap::new() });
-            for (id, commit) in offsets.iter() {
-                if *left.offsets.entry(*id).or_insert(commit.offset) != commit.offset {
-                    clashing.insert(id.topic_id);
-                }
-            }
+            let earlier = earlier.filter(|left| left.move_number == last_move.number);
+            let first = LeftBehind { move_number: last_move.number, ..LeftBehind::default() };
+            let mut left = earlier.unwrap_or(first);
+            clashing = compare_with_left_behind(&mut left, group, offsets, stored);
+            offsets.retain(|id, _| left.gaps.contains(id));
             own.left_behind.insert(group.clone(), left);
-
             if clashing.is_empty() {
-                let origins = &stored.origins;
-                offsets.retain(|id, _| origins.get(group, *id).is_none_or(OffsetOrigin::is_copy));
                 return !offsets.is_empty();
             }
         }
@@ -78,6 +72,32 @@ pub(super) fn remove_own(
         }
         false
     });
+}
+
+/// Updates what a moved group has left at the source, and returns the topics in which it has run
+/// there since.
+fn compare_with_left_behind(
+    left: &mut LeftBehind,
+    group: &str,
+    offsets: &BTreeMap<TopicIdPartition, SourceOffset>,
+    stored: &StoredOffsets,
+) -> BTreeSet<TopicId> {
+    // A group that has no offsets at all may have been deleted here on purpose.
+    let exists = stored.offsets.get(group).is_some_and(|here| !here.is_empty());
+    let mut changed = BTreeSet::new();
+    for (id, commit) in offsets {
+        let origin = stored.origins.get(group, *id);
+        if origin.is_none() && !left.offsets.contains_key(id) {
+            left.gaps.insert(*id);
+        }
+        if !exists || stored.has(group, *id, commit) || !origin.is_none_or(OffsetOrigin::is_copy) {
+            left.gaps.remove(id);
+        }
+        if *left.offsets.entry(*id).or_insert(commit.offset) != commit.offset {
+            changed.insert(id.topic_id);
+        }
+    }
+    changed
 }
 
 fn has_begun_here(group: &str, stored: &StoredOffsets) -> bool {

@@ -83,6 +83,13 @@ pub struct Truncation {
     pub swap: Option<LogSwap>,
 }
 
+impl Truncation {
+    /// Whether a leader has made it to follow its source. The others are those of stops and swaps.
+    pub fn follows_source(&self) -> bool {
+        self.swap.is_none() && self.time != TimestampMs::NONE
+    }
+}
+
 /// The new state of a partition's repair of deleted keys. Written from level 2 on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorKeyRepair {

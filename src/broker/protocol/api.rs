@@ -149,9 +149,9 @@ mod tests {
         let mirroring: Vec<i16> =
             ApiKey::ALL.iter().filter(|key| key.is_mirroring()).map(|key| key.as_i16()).collect();
         let of_the_kip = [94, 95, 96, 98, 99, 100, 101, 102, 103, 104, 105];
-        assert_eq!(mirroring, of_the_kip.into_iter().chain(2000..=2016).collect::<Vec<_>>());
+        assert_eq!(mirroring, of_the_kip.into_iter().chain(2000..=2017).collect::<Vec<_>>());
         let private = ApiKey::ALL.iter().filter(|key| key.is_private()).count();
-        assert_eq!(private, 44);
+        assert_eq!(private, 45);
     }
 
     #[test]

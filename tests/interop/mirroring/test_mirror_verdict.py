@@ -113,9 +113,8 @@ def run_printed_commands(mirror, text):
 def test_refused_check_is_not_ready_until_the_printed_commands_have_run(mirror):
     mirror.allow("--operation Read --operation DescribeConfigs --topic *",
                  "--operation Describe --group *")
-    mirror.allow("--operation Describe --cluster")
-    mirror.start("mirror.acl.include=")
-    mirror.allow("--operation Describe --cluster", action="--remove --force")
+    mirror.start("mirror.acl.include=", "mirror.check.exclude=check:acls")
+    mirror.admin.set("m", "mirror.check.exclude=nobody")
     assert not mirror.may_read("shop", "orders")
     text = mirror.wait_for("NOT READY", "ACLs could not be compared", "check:acls")
     assert "Mirror m is NOT READY" in mirror.describe(options="")

@@ -231,6 +231,26 @@ def test_refused_java_member_reads_its_records_again_after_the_stop(mirror, runn
     assert mirror.offsets()[0] >= 100
 
 
+@pytest.mark.long
+def test_java_consumers_that_move_in_an_outage_wait_for_the_stop(primary, copy, unique, running):
+    mirror = Mirror(primary, copy, unique("early"))
+    groups = {protocol: f"{mirror.name}-{protocol}" for protocol in ("classic", "consumer")}
+    for group in groups.values():
+        mirror.advance(10, group)
+    primary.kill()
+
+    with contextlib.ExitStack() as started:
+        moved = [started.enter_context(running(harness.java_command(
+            "TrialMember", copy.bootstrap, group, mirror.name, protocol)))
+                 for protocol, group in groups.items()]
+        # Long enough for them to join, and to fail in a commit if they could.
+        time.sleep(12)
+        assert all(consumer.alive() and "failed" not in consumer.logged() for consumer in moved)
+        mirror.run("--stop", "--wait")
+        for consumer in moved:
+            consumer.wait_output("committed after 90 records", may_end=True)
+
+
 def test_refused_consumer_without_a_member_id_must_resume_but_a_tool_need_not(mirror, copy):
     with (contextlib.closing(confluent.consumer(copy, mirror.name)) as trial,
           contextlib.closing(confluent.consumer(copy, mirror.name)) as tool):
@@ -439,7 +459,6 @@ def test_moved_group_gets_later_topics_and_clashes_if_it_runs_at_the_source_agai
     assert refusal.returncode == 1 and "does not copy" in refusal.stderr, refusal
 
     assert mirror.move("--stop").returncode == 0
-    assert_code(0, lambda: mirror.reset(50))
     mirror.run("--start", "--wait", topic=later)
     mirror.wait_offsets({0: 7}, topic=later)
 
@@ -447,7 +466,13 @@ def test_moved_group_gets_later_topics_and_clashes_if_it_runs_at_the_source_agai
     harness.eventually(lambda: "have run on both clusters" in mirror.notes())
     assert mirror.move("--stop").returncode == 0
     harness.eventually(lambda: "have run on both clusters" not in mirror.notes())
-    assert mirror.offsets() == {0: 50}
+    mirror.advance(1, f"{mirror.name}-witness")
+    assert mirror.offsets() == {0: 10}
+
+    assert mirror.tool("--delete").returncode == 0
+    for offset in 2, 3:
+        mirror.advance(offset, f"{mirror.name}-witness")
+    assert mirror.offsets() == {}
 
 
 @pytest.mark.long

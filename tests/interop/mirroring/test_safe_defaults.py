@@ -35,8 +35,8 @@ def add_topics(cluster, *topics, **settings):
         harness.create_topic(cluster, topic, 1, **settings)
 
 
-def commit(cluster, topic, offset):
-    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "billing",
+def commit(cluster, topic, offset, group="billing"):
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": group,
                          "log_level": 0})
     harness.eventually(lambda: consumer.commit(offsets=[TopicPartition(topic, 0, offset)],
                                                asynchronous=False))
@@ -108,6 +108,25 @@ def test_offsets_follow_once_the_paused_topic_is_resumed_or_stopped(east, west, 
 
     wait_committed(west, "orders", 100)
     harness.eventually(lambda: len(keys(west, POSITIONS)) == 2, what="the position")
+
+
+def test_offsets_follow_while_all_topics_are_paused_until_one_lacks_records(east, west):
+    add_topics(east, "orders", "invoices")
+    produce(east, "orders", 100)
+    cli = mirror(east, west, ".*")
+    cli.must("--pause", "--mirror", "m", "--topics", ".*")
+    for topic in "orders", "invoices":
+        cli.wait_state("m", topic, "PAUSED")
+    for offset in 20, 5:
+        commit(east, "orders", offset)
+        wait_committed(west, "orders", offset)
+
+    produce(east, "invoices", 1)
+    commit(east, "orders", 20)
+    commit(east, "orders", 20, group="new")
+
+    harness.eventually(lambda: committed(west, "orders", "new") == 0, what="the log start")
+    assert committed(west, "orders", "billing") == 5
 
 
 def test_nothing_waits_if_that_is_turned_off(east, west):

@@ -287,7 +287,8 @@ async fn log_that_is_copied_again_keeps_its_tail_until_its_successor_is_whole() 
     .await;
     copy.stop_mirroring("t").await;
     copy.wait_for_mirror_state("t", 0, "STOPPED").await;
-    copy.wait_for_copy("t", &records(&[0, 5, 7, 10, 15])).await;
+    let kept: Vec<i64> = copy.read(copy.id("t", 0)).await.into_keys().collect();
+    assert_eq!(kept, [0, 5, 7, 10, 11, 15], "the first stop has a control record at 11");
 
     copy.set(TOPIC_CONFIG, "t", THROTTLED, None).await;
     copy.call(1, discard).await;

@@ -280,9 +280,10 @@ impl Story<'_> {
         report
     }
 
-    /// The next start needs consent only for records that the source has deleted.
+    /// The next start needs consent only for records that the source has deleted, and for a group
+    /// that goes back in front of a late copy.
     async fn mirror_again(&self) {
-        let policy = if self.deleted.is_empty() {
+        let policy = if self.deleted.is_empty() && !self.plan.copies_from_end {
             LocalRecordsPolicy::Keep
         } else {
             LocalRecordsPolicy::Discard
@@ -290,6 +291,9 @@ impl Story<'_> {
         if self.command.follows_source.get() {
             self.wait_for_copy().await;
         } else {
+            if self.deleted.is_empty() {
+                assert_eq!(self.pair.standby.preview_start().await.records_to_truncate, 0);
+            }
             self.start(&TopicRequest::new(MIRROR, &TopicSelector::parse(TOPIC)), policy).await;
         }
 

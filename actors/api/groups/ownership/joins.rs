@@ -116,7 +116,7 @@ async fn rule(context: &RequestContext, join: &Join<'_>) -> Result<Ruling, Error
     }
     let ruling = rule_on_join(applicant, &commits);
 
-    // Patience counts from the last real reason to wait.
+    // The timeout counts from the last real reason to wait.
     let is_indulged = ruling == Ruling::Retry && !commits.contains(&Ruling::Retry);
     if !is_indulged || earlier.is_none() {
         let objection = objection(&image, join.group, ruling, topics);

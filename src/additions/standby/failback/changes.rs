@@ -36,7 +36,7 @@ type AllQuotas = BTreeMap<Entity, Quotas>;
 pub struct Changes {
     /// The differences in what the mirror copies. Each needs the operator's choice.
     pub to_choose: Vec<StandbyDifference>,
-    /// The differences in what the mirror leaves out, and those that it is known to end itself.
+    /// The differences in what the mirror leaves out, and in what is the standby's own.
     pub others: Vec<StandbyDifference>,
     pub not_compared: BTreeMap<ChangeSubject, client::Error>,
     /// The subjects that were to be compared.
@@ -329,8 +329,8 @@ fn acl_changes(
 
     Changes::of(added.chain(removed.map(StandbyDifference::AclOnlyAtSource)), |difference| {
         if let StandbyDifference::AclOnlyOnStandby(acl) = difference {
-            // The source has revoked a copied ACL that it lacks, and the mirror will follow.
-            return concerns_run(acl) && !is_owned(acl) && !copied.contains(acl);
+            // The source may have revoked a copied ACL only because its application had left.
+            return concerns_run(acl) && (copied.contains(acl) || !is_owned(acl));
         }
         matches!(difference, StandbyDifference::AclOnlyAtSource(acl) if concerns_run(acl))
     })
@@ -425,11 +425,14 @@ mod tests {
             principal: principal.to_owned(),
             ..Acl::default()
         };
-        let asked = [acl("new", "t"), Acl { permission: DENY, ..acl("operator", "*") }];
+        let asked = [
+            acl("new", "t"),
+            acl("revoked", "t"),
+            Acl { permission: DENY, ..acl("operator", "*") },
+        ];
         let listed = [
             acl("monitor", "*"),
             acl("operator", "t"),
-            acl("revoked", "t"),
             acl("new", "local"),
             Acl { resource_type: CLUSTER, ..acl("broker", "kafka-cluster") },
         ];
@@ -443,9 +446,9 @@ mod tests {
         let topics = ["t".to_owned()];
 
         let changes = acl_changes(&on_standby, &at_source, Some(&copied), Some("own"), &topics);
-        let [grant, denial] = asked.map(StandbyDifference::AclOnlyOnStandby);
+        let [grant, revoked, denial] = asked.map(StandbyDifference::AclOnlyOnStandby);
         let removal = StandbyDifference::AclOnlyAtSource(acl("old", "t"));
-        assert_eq!(changes.to_choose, [denial, grant, removal]);
+        assert_eq!(changes.to_choose, [denial, grant, revoked, removal]);
         assert_eq!(changes.others.len(), listed.len());
 
         let changes = acl_changes(&on_standby, &at_source, None, Some("own"), &topics);

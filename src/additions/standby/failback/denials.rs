@@ -7,6 +7,7 @@ use client::Result;
 use client::admin::Admin;
 use client::admin::acls::{ANY, Acl, AclOperation, DENY};
 use operations::admin::MirrorAdmin;
+use protocol::error_code::ErrorCode;
 
 const TOPIC: i8 = 2;
 const LITERAL: i8 = 3;
@@ -22,6 +23,16 @@ pub(super) async fn of_mirror(admin: &MirrorAdmin, mirror: &str) -> Result<BTree
         denials.retain(|denial| topics.contains(&denial.name));
     }
     Ok(denials)
+}
+
+/// Whether the standby applies a denial to any of these topics. A restore of deleted topics needs
+/// no permission to list ACLs, so a login without it gets `false` too.
+pub(super) async fn exist_on(admin: &MirrorAdmin, topics: &[String]) -> Result<bool> {
+    let unlisted = [ErrorCode::SecurityDisabled, ErrorCode::ClusterAuthorizationFailed];
+    match admin.patient().source_denials(None).await {
+        Err(error) if error.code().is_some_and(|code| unlisted.contains(&code)) => Ok(false),
+        denials => Ok(denials?.iter().any(|denial| topics.contains(&denial.name))),
+    }
 }
 
 /// Those of the standby's `denials` that the source would not enforce.

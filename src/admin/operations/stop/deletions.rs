@@ -18,6 +18,9 @@ use crate::rows::PartitionRow;
 /// How long the source gets for a [`preview`].
 const PREVIEW_TIMEOUT_MS: i32 = 10_000;
 
+/// How long it gets for a drain's first look, if it responds but an ordinary check was too short.
+const LONG_TIMEOUT_MS: i32 = 30_000;
+
 /// What a drain would ask about. An error leaves that to the drain itself.
 pub async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Vec<WaitingDeletion> {
     let check = SourceCheck {
@@ -34,11 +37,13 @@ pub(super) struct DeletionCheck {
     choice: Option<Deletions>,
     /// What the first complete check has found. A choice to apply covers nothing else.
     first: Option<Vec<WaitingDeletion>>,
+    /// Whether the source has responded in the last check that had errors.
+    is_source_alive: bool,
 }
 
 impl DeletionCheck {
     pub(super) fn new(choice: Option<Deletions>) -> DeletionCheck {
-        DeletionCheck { choice, first: None }
+        DeletionCheck { choice, first: None, is_source_alive: false }
     }
 
     /// What to add to the next check of the source.
@@ -46,6 +51,7 @@ impl DeletionCheck {
         let is_due = is_last_copy || self.first.is_none();
         let applied = self.first.as_deref().filter(|_| is_last_copy).unwrap_or_default();
         SourceCheck {
+            timeout_ms: if is_due && self.is_source_alive { LONG_TIMEOUT_MS } else { 0 },
             finds_deletions: is_due && self.choice != Some(Deletions::Keep),
             applied_settings: settings(applied).into_iter().collect(),
             applied_groups: groups(applied).into_iter().cloned().collect(),
@@ -57,6 +63,7 @@ impl DeletionCheck {
     /// becomes an error of `status`, so that the copy is repeated.
     pub(super) fn on_status(&mut self, status: &mut SourceStatus) -> Option<OperationError> {
         if !status.errors.is_empty() {
+            self.is_source_alive = status.heard_ms >= 0;
             return None;
         }
         let mut found = std::mem::take(&mut status.deletions);
@@ -172,9 +179,12 @@ mod tests {
         let mut check = DeletionCheck::new(Some(Deletions::Apply));
         let errors = vec![Problem::SourceTimedOut.encode()];
         assert!(
-            check.on_status(&mut SourceStatus { errors, ..SourceStatus::default() }).is_none()
+            check
+                .on_status(&mut SourceStatus { errors, heard_ms: 1, ..SourceStatus::default() })
+                .is_none()
         );
         assert!(check.request(false).finds_deletions);
+        assert_eq!(check.request(false).timeout_ms, LONG_TIMEOUT_MS);
 
         assert!(check.on_status(&mut with_groups(&["old"])).is_none());
         assert!(!check.request(false).finds_deletions);

@@ -215,7 +215,7 @@ async fn sample(
     let names = select(request.topics, PatternScope::All, &rows)?.names;
     rows.retain(|row| names.binary_search(&row.topic).is_ok() && !row.is_deleted_copy());
     let timeout_ms = match query {
-        Query::CheckOnly => CHECK_TIMEOUT_MS,
+        Query::CheckOnly => CHECK_TIMEOUT_MS.max(check.timeout_ms),
         Query::CopyOffsetsFirst => COPY_TIMEOUT_MS,
     };
     let check = SourceCheck { timeout_ms, include_groups: true, ..check };

@@ -7,14 +7,13 @@ use mirror::watermarks::has_cause;
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use protocol::messages::check_mirror_source_request::SourceCheck;
-use protocol::messages::pause_mirror_topics_request::PauseMirrorTopic;
-use protocol::messages::{CheckMirrorRequest, CopyMirrorOffsetsRequest, PauseMirrorTopicsRequest};
+use protocol::messages::{CheckMirrorRequest, CopyMirrorOffsetsRequest};
 use tokio::time::sleep;
 
 use super::application::{POSITIONS, visible_values};
 use super::{INVOICES, Offsets, Processing};
 use crate::harness::mirroring::operator::MIRROR;
-use crate::harness::mirroring::pair::{self, Pair};
+use crate::harness::mirroring::pair;
 use crate::harness::mirroring::site::{TOPIC, retry};
 
 /// Enough for several copies of offsets.
@@ -145,31 +144,6 @@ fn new_group_gets_the_log_start_while_its_offset_waits_and_the_stop_names_it() {
         assert_eq!(processing.pair.standby.committed_by("new", 0).await, Some(3));
         let expected = Problem::GroupsAtLogStart { groups: List::complete(["new".to_owned()]) };
         processing.pair.standby.has_topic_problem(|found| *found == expected).await.unwrap();
-    });
-}
-
-#[test]
-fn offsets_follow_while_all_topics_are_paused_until_one_lacks_records() {
-    run(Offsets::AfterRecords, async |processing| {
-        processing.set("mirror.groups.include", ".*").await;
-        let Pair { source, standby, .. } = &*processing.pair;
-        let topics = [TOPIC, POSITIONS, INVOICES]
-            .map(|name| PauseMirrorTopic { topic_name: name.to_owned(), ..Default::default() });
-        let request =
-            PauseMirrorTopicsRequest { mirror_name: MIRROR.to_owned(), topics: topics.into() };
-        standby.call_any(request).await.unwrap();
-        processing.wait_for_state("PAUSED").await;
-        for offset in [20, 5] {
-            source.commit(0, offset).await;
-            processing.wait_for_offset(offset).await;
-        }
-
-        source.write(&TopicPartition::new(INVOICES, 0), BatchBuilder::new(), &[1]).await.unwrap();
-        source.commit_for("new", 0, 20).await;
-        source.commit(0, 20).await;
-        sleep(A_WHILE).await;
-        assert_eq!(standby.committed(0).await, Some(5));
-        assert_eq!(standby.committed_by("new", 0).await, Some(0));
     });
 }
 

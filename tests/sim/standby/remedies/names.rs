@@ -3,11 +3,12 @@
 use client::admin::topics::new_topic;
 use mirror::problem::Item;
 use protocol::error_code::ErrorCode;
-use protocol::messages::MetadataRequest;
 use protocol::messages::metadata_request::MetadataRequestTopic;
+use protocol::messages::{CreateTopicsRequest, MetadataRequest};
 
 use super::desk::{self, MIRROR, Setup};
 use crate::harness::mirroring::operator::MIRROR_RESOURCE;
+use crate::harness::mirroring::site::{TOPIC, accepted, retry};
 
 #[test]
 fn creation_of_a_topic_that_the_source_has_starts_its_copy() {
@@ -22,6 +23,26 @@ fn creation_of_a_topic_that_the_source_has_starts_its_copy() {
         let rows = standby.describe(Some(MIRROR)).await.unwrap();
         assert!(rows.iter().any(|row| row.topic == "late"));
         standby.admin.create_topic(new_topic("own", 1, 1, &[])).await.unwrap();
+    });
+}
+
+#[test]
+fn every_broker_creates_topics_while_the_source_is_down() {
+    desk::run(Setup::ThreeNodes, async |desk| {
+        // With one partition, at least one broker neither fetches nor coordinates.
+        desk.create(&format!("--topics {TOPIC}.*")).await;
+        desk.pair.standby.cluster.to_source.cut();
+
+        let admin = desk.tool.standby().admin;
+        for broker in admin.brokers().await.unwrap() {
+            let topics = vec![new_topic(&format!("{TOPIC}-{broker}"), 1, 1, &[])];
+            let request = CreateTopicsRequest { topics, timeout_ms: 30_000, validate_only: false };
+            retry("the creation", async || {
+                let response = admin.client().ask(broker, request.clone(), admin.timeout()).await;
+                accepted(response.unwrap().topics[0].error_code)
+            })
+            .await;
+        }
     });
 }
 

@@ -1,5 +1,6 @@
 //! Causes the problems of a mirror whose user lacks a permission on Kafka.
 
+use client::admin::acls::ANY;
 use protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
@@ -7,7 +8,8 @@ use protocol::messages::create_acls_request::AclCreation;
 use protocol::messages::{AlterShareGroupOffsetsRequest, CreateAclsRequest};
 use raft::acl::{Operation, Permission, ResourceType};
 
-use super::desk::{Desk, values, write};
+use super::desk::{self, Desk, Setup, values, write};
+use super::findings::delete_on_kafka;
 use crate::harness::mirroring::kafka_tools::commands_in;
 use crate::harness::mirroring::site::{TOPIC, accepted, retry};
 
@@ -108,4 +110,26 @@ pub async fn fail_back_with_read_only_login(desk: &mut Desk) {
     desk.confirm("failback").await;
     assert_eq!(values(&desk.pair.source, TOPIC), [100, 101]);
     desk.cured.push(refusal.reason().to_owned());
+}
+
+#[test]
+fn restore_asks_about_a_denial_that_was_deleted_with_its_topic() {
+    desk::run(Setup::Secured, async |desk| {
+        let everything = "--operation All --topic * --group * --transactional-id * --cluster";
+        let denial = format!("--deny-principal User:guest --operation Read --topic {TOPIC}");
+        desk.on_kafka(&format!("kafka-acls --add --allow-principal User:mirror {everything}"))
+            .await;
+        desk.on_kafka(&format!("kafka-acls --add {denial}")).await;
+        desk.create("--copy-acls=false").await;
+
+        delete_on_kafka(desk, &[TOPIC]).await;
+        desk.row(TOPIC, |row| row.loss.is_some()).await;
+        desk.on_kafka(&format!("kafka-acls --remove --force {denial}")).await;
+        let restore = format!("restore --topics {TOPIC}");
+        assert_eq!(desk.standby(&format!("{restore} --yes")).await.reason(), "acls-differ");
+
+        desk.confirm(&format!("{restore} --acls merge")).await;
+        let acls = desk.tool.source().acls(ANY, Some(TOPIC.to_owned()), ANY).await.unwrap();
+        assert!(acls.iter().any(|acl| acl.principal == "User:guest"), "{acls:?}");
+    });
 }

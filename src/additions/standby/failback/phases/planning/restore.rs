@@ -16,7 +16,7 @@ use crate::failback::phases::binding::{Binding, groups_with_members};
 use crate::failback::phases::catching_up::CatchingUp;
 use crate::failback::run::{FailbackRun, RunResult};
 use crate::failback::scope::FailbackScope;
-use crate::failback::{rebinding, settlement};
+use crate::failback::{denials, rebinding, settlement};
 use crate::{backfill, stuck_commits};
 
 /// Only the source shows which topics it has lost.
@@ -48,7 +48,10 @@ pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, 
     let mut plan =
         Box::pin(steps::compare(run, source, backfill_options, &[ChangeSubject::Keys])).await?;
     plan.topics_to_freeze.clone_from(&scope.selected_topics);
-    let has_followed_acls = plan.rebinding.is_none() && is_mere_deletion(run).await?;
+    // The copy of a deleted topic keeps its denials, even if the source has deleted those too.
+    let has_followed_acls = plan.rebinding.is_none()
+        && is_mere_deletion(run).await?
+        && !Box::pin(denials::exist_on(admin, &scope.selected_topics)).await?;
     if plan.has_lost_data && !has_followed_acls {
         plan.access = Some(Box::pin(steps::plan_access(run, &plan.source)).await?);
     }
