@@ -145,8 +145,14 @@ impl Story {
         self.laptops.push(Arc::clone(&laptop));
         self.only_on_kafka_before.push(self.applications.ledger.only_on_kafka.clone());
         let consent = if command.starts_with("status") { "" } else { "--yes" };
-        let must_choose = self.has_deleted_on_standby && command.starts_with("failback");
-        let choice = if must_choose { "--differences records=kafka" } else { "" };
+        // After a loss, Kafka's topics may have been created again with other settings.
+        let choice = match (self.has_deleted_on_standby, self.follows_loss) {
+            (true, true) => "--differences records=kafka,settings=kafka",
+            (true, false) => "--differences records=kafka",
+            (false, true) => "--differences settings=kafka",
+            (false, false) => "",
+        };
+        let choice = if command.starts_with("failback") { choice } else { "" };
         let line = format!("{command} {consent} {choice} --on {STANDBY}");
         Box::pin(async move {
             let result = timeout(COMMAND_TIMEOUT, Box::pin(laptop.run(&line))).await;
