@@ -405,6 +405,7 @@ def test_local_group_keeps_its_offsets_beside_a_namesake_until_it_is_moved(sourc
 
 def test_paused_mirror_refuses_a_group_that_it_has_not_copied_yet(source, copy, unique):
     mirror = Mirror(source, copy, unique("paused"), **NO_OFFSETS_WHILE_PAUSED)
+    mirror.advance(10)
     mirror.pause()
     confluent.commit(source, f"{mirror.name}-new", mirror.name, [5])
     for group in mirror.name, f"{mirror.name}-new":
