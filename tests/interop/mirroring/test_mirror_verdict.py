@@ -102,8 +102,12 @@ def mirror():
         yield found
 
 
+def printed_commands(text):
+    return set(re.findall(r"^ +heliograph (.*)", text.replace("\\\n", ""), re.MULTILINE))
+
+
 def run_printed_commands(mirror, text):
-    commands = set(re.findall(r"^ +heliograph (.*)", text.replace("\\\n", ""), re.MULTILINE))
+    commands = printed_commands(text)
     for command in commands:
         line = command.replace("SOURCE-ADMIN.properties", str(mirror.source_admin.file))
         subprocess.run([mirror.cluster.binary, *shlex.split(line)], check=True, timeout=60)
@@ -121,8 +125,12 @@ def test_refused_check_is_not_ready_until_the_printed_commands_have_run(mirror):
     assert "heliograph standby" not in text
 
     assert run_printed_commands(mirror, text) == 3
-    text = mirror.wait_for("NOT READY", "ACLs that allow access are missing")
-    assert run_printed_commands(mirror, text) == 1
+
+    # A check that has run between two of those commands still advises the later one.
+    def advice_about_acls_alone():
+        text = mirror.wait_for("NOT READY", "ACLs that allow access are missing")
+        return text if len(printed_commands(text)) == 1 else None
+    run_printed_commands(mirror, harness.eventually(advice_about_acls_alone))
     mirror.wait_for("READY")
     harness.eventually(lambda: mirror.may_read("shop", "orders"))
     assert "Mirror m" not in mirror.describe(options="")
