@@ -495,7 +495,7 @@ impl FetchedPartition {
         self.agreement = None;
     }
 
-    /// Leaves the next cx to the partition's state machine.
+    /// Leaves the next step to the partition's state machine.
     fn end(&mut self, event: impl Into<MirrorEvent>, cx: &mut EventContext<'_>) {
         self.park(cx);
         cx.effects.push(Effect::Notify(event.into()));
