@@ -8,10 +8,10 @@ use protocol::ids::{Offset, TimestampMs};
 
 use super::{PartitionLog, overwrite_sector};
 use crate::active_segment::ActiveSegment;
-use crate::compaction::swap::mark_deleted;
+use crate::compaction::swap::{mark_deleted, sync_dir};
 use crate::disk::ReadMode;
 use crate::epochs::Epochs;
-use crate::error::{Error, FileOperation};
+use crate::error::Error;
 use crate::hard_links;
 use crate::lease::{Follows, Truncated};
 use crate::read_view::{Loss, ReadView};
@@ -109,8 +109,7 @@ impl PartitionLog {
         for segment in segments[point.segment + 1..].iter().filter(|segment| segment.bytes() > 0) {
             set_aside::keep_truncated(&self.files, segment)?;
         }
-        let synced = self.files.disk.sync_dir(&self.dir);
-        synced.map_err(|error| Error::io(FileOperation::Sync, &self.dir, &error))?;
+        sync_dir(&self.files, &self.dir)?;
         if follows == Follows::IncompleteLeader && point.removed_from < self.view.high_watermark()
         {
             self.note_lost(self.next_offset, point.log_end, follows);
@@ -390,8 +389,7 @@ impl PartitionLog {
         if segments.get(1).is_none_or(|second| second.base > start) {
             return Ok(());
         }
-        let synced = self.files.disk.sync_dir(&self.dir);
-        synced.map_err(|error| Error::io(FileOperation::Sync, &self.dir, &error))
+        sync_dir(&self.files, &self.dir)
     }
 
     /// Raises the log's start to `start` and removes segments that are entirely below it. A lower
@@ -497,8 +495,7 @@ impl PartitionLog {
             self.remove_segment_files(segment)?;
         }
         if removed.iter().any(|segment| segment.bytes() > 0) {
-            let synced = self.files.disk.sync_dir(&self.dir);
-            synced.map_err(|error| Error::io(FileOperation::Sync, &self.dir, &error))?;
+            sync_dir(&self.files, &self.dir)?;
         }
         Ok(())
     }
