@@ -9,12 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use mirror::patterns::PatternSet;
 use mirror::watermarks::{Watermark, Watermarks};
-use protocol::ids::TopicIdPartition;
+use protocol::ids::{LeaderEpoch, TopicIdPartition};
 use protocol::messages::OffsetForLeaderEpochRequest;
 use protocol::messages::locate_offsets_response::LocatedOffset;
-use protocol::messages::offset_for_leader_epoch_request::{
-    OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
+use protocol::queries::EpochQuery;
 use raft::{MetadataImage, TopicImage};
 
 use crate::mirrors::context::MirrorContext;
@@ -115,19 +113,13 @@ async fn with_same_history(
     leader: i32,
     copies: &[PausedCopy],
 ) -> Vec<TopicIdPartition> {
-    let mut topics: BTreeMap<String, Vec<OffsetForLeaderPartition>> = BTreeMap::new();
-    for PausedCopy { partition, end } in copies {
-        topics.entry(partition.topic.to_string()).or_default().push(OffsetForLeaderPartition {
-            partition: partition.partition.0,
-            current_leader_epoch: -1,
-            leader_epoch: end.leader_epoch,
-        });
-    }
-    let topics: Vec<_> = topics
-        .into_iter()
-        .map(|(topic, partitions)| OffsetForLeaderTopic { topic, partitions })
-        .collect();
-    let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
+    let queries = copies.iter().map(|PausedCopy { partition, end }| EpochQuery {
+        topic: partition.topic.as_str(),
+        partition: partition.partition.0,
+        epoch: LeaderEpoch(end.leader_epoch),
+        current_epoch: LeaderEpoch::NONE,
+    });
+    let request = OffsetForLeaderEpochRequest::for_partitions(queries);
     let Ok(response) = context.client.ask(leader, request, SOURCE_TIMEOUT).await else {
         return Vec::new();
     };

@@ -14,10 +14,8 @@ use protocol::batch::{self, BatchHeader};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, TopicPartition};
 use protocol::messages::fetch_response::PartitionData;
-use protocol::messages::offset_for_leader_epoch_request::{
-    OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
 use protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use protocol::queries::EpochQuery;
 use storage::{ReadUpTo, ReadView};
 use tokio::sync::SemaphorePermit;
 
@@ -177,17 +175,12 @@ impl SourcePartitionLog {
         leader_epoch: LeaderEpoch,
     ) -> Result<Option<EpochEnd>, CallError> {
         let SourcePartitionLog { client, partition, leader, timeout, .. } = self;
-        let request = OffsetForLeaderEpochRequest {
-            replica_id: -1,
-            topics: vec![OffsetForLeaderTopic {
-                topic: partition.topic.to_string(),
-                partitions: vec![OffsetForLeaderPartition {
-                    partition: partition.partition.0,
-                    leader_epoch: epoch.0,
-                    current_leader_epoch: leader_epoch.0,
-                }],
-            }],
-        };
+        let request = OffsetForLeaderEpochRequest::for_partitions([EpochQuery {
+            topic: partition.topic.as_str(),
+            partition: partition.partition.0,
+            epoch,
+            current_epoch: leader_epoch,
+        }]);
         let response = match client.call_merged(*leader, request, *timeout).await {
             Err(net::Error::Unsupported { .. }) => return Ok(None),
             response => OffsetForLeaderEpochResponse::try_from(response?)?,

@@ -4,15 +4,13 @@
 use std::collections::BTreeMap;
 
 use protocol::error_code::ErrorCode;
+use protocol::ids::LeaderEpoch;
 use protocol::messages::OffsetForLeaderEpochRequest;
 use protocol::messages::check_mirror_source_response::SourcePartitionStatus;
 use protocol::messages::metadata_response::{MetadataResponse, MetadataResponsePartition};
-use protocol::messages::offset_for_leader_epoch_request::{
-    OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
-use protocol::queries::LATEST;
+use protocol::queries::{EpochQuery, LATEST};
 
-use super::{ListedOffsets, READ_UNCOMMITTED, Reader, SourceChecker};
+use super::{ListedOffsets, Reader, SourceChecker};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::temporary;
 
@@ -37,27 +35,24 @@ impl SourceChecker<'_> {
         let mut ends = Ends::new();
         let mut queries = Vec::new();
         for topic in &metadata.topics {
-            let name = topic.name.clone().unwrap_or_default();
-            let mut partitions = Vec::new();
+            let name = topic.name.as_deref().unwrap_or_default();
             for partition in &topic.partitions {
-                let key = (name.clone(), partition.partition_index);
+                let key = (name.to_owned(), partition.partition_index);
                 match (listed.get(&key), high_watermarks.get(&key)) {
                     (Some(Ok(end @ 0..)), _) => _ = ends.insert(key, *end),
                     // Only followers can hold a high watermark back.
                     (Some(_), Some(Ok(end))) if partition.replica_nodes.len() == 1 => {
                         ends.insert(key, *end);
                     }
-                    (Some(_), _) => partitions.push(current_epoch(partition)),
+                    (Some(_), _) => queries.push(current_epoch(name, partition)),
                     (None, _) => {}
                 }
-            }
-            if !partitions.is_empty() {
-                queries.push(OffsetForLeaderTopic { topic: name, partitions });
             }
         }
 
         if !queries.is_empty() {
-            ends.extend(self.epoch_ends(leader, queries).await?);
+            let request = OffsetForLeaderEpochRequest::for_partitions(queries);
+            ends.extend(self.epoch_ends(leader, request).await?);
         }
         Ok(ends)
     }
@@ -66,10 +61,8 @@ impl SourceChecker<'_> {
     async fn epoch_ends(
         &self,
         leader: i32,
-        topics: Vec<OffsetForLeaderTopic>,
+        request: OffsetForLeaderEpochRequest,
     ) -> Result<Ends, Error> {
-        let request =
-            OffsetForLeaderEpochRequest { replica_id: READ_UNCOMMITTED.replica_id, topics };
         let mut ends = Ends::new();
         for topic in self.call(leader, request).await?.topics {
             for found in topic.partitions {
@@ -82,10 +75,7 @@ impl SourceChecker<'_> {
     }
 }
 
-fn current_epoch(partition: &MetadataResponsePartition) -> OffsetForLeaderPartition {
-    OffsetForLeaderPartition {
-        partition: partition.partition_index,
-        current_leader_epoch: partition.leader_epoch,
-        leader_epoch: partition.leader_epoch,
-    }
+fn current_epoch<'a>(topic: &'a str, partition: &MetadataResponsePartition) -> EpochQuery<'a> {
+    let epoch = LeaderEpoch(partition.leader_epoch);
+    EpochQuery { topic, partition: partition.partition_index, epoch, current_epoch: epoch }
 }

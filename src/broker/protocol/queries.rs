@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::ids::LeaderEpoch;
 use crate::messages::describe_configs_request::DescribeConfigsResource;
 use crate::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::messages::list_offsets_response::ListOffsetsPartitionResponse;
@@ -10,9 +11,12 @@ use crate::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopics,
 };
+use crate::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
 use crate::messages::{
     DescribeConfigsRequest, ListOffsetsRequest, ListOffsetsResponse, OffsetFetchRequest,
-    OffsetFetchResponse,
+    OffsetFetchResponse, OffsetForLeaderEpochRequest,
 };
 
 /// The timestamp with which ListOffsets requests the end of a log.
@@ -64,6 +68,37 @@ impl ListOffsetsResponse {
         self.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(move |result| (topic.name.as_str(), result))
         })
+    }
+}
+
+/// Asks where a leader epoch ends in one partition.
+#[derive(Clone, Copy, Debug)]
+pub struct EpochQuery<'a> {
+    pub topic: &'a str,
+    pub partition: i32,
+    pub epoch: LeaderEpoch,
+    /// The epoch in which the broker has to lead, or `NONE` for any.
+    pub current_epoch: LeaderEpoch,
+}
+
+impl OffsetForLeaderEpochRequest {
+    /// Sends the queries, which may come in any order, as a consumer.
+    pub fn for_partitions<'a>(
+        queries: impl IntoIterator<Item = EpochQuery<'a>>,
+    ) -> OffsetForLeaderEpochRequest {
+        let mut by_topic: BTreeMap<&str, Vec<OffsetForLeaderPartition>> = BTreeMap::new();
+        for EpochQuery { topic, partition, epoch, current_epoch } in queries {
+            by_topic.entry(topic).or_default().push(OffsetForLeaderPartition {
+                partition,
+                leader_epoch: epoch.0,
+                current_leader_epoch: current_epoch.0,
+            });
+        }
+        let topics = by_topic
+            .into_iter()
+            .map(|(name, partitions)| OffsetForLeaderTopic { topic: name.to_owned(), partitions })
+            .collect();
+        OffsetForLeaderEpochRequest { replica_id: CONSUMER, topics }
     }
 }
 

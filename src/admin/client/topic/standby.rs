@@ -9,11 +9,9 @@ use std::sync::Arc;
 
 use net::Client;
 use protocol::batch::{BatchHeader, RecordBatch};
-use protocol::ids::TopicId;
-use protocol::messages::offset_for_leader_epoch_request::{
-    OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
+use protocol::ids::{LeaderEpoch, TopicId};
 use protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use protocol::queries::EpochQuery;
 
 pub use self::pipeline::Pipeline;
 use super::{Isolation, LogMark, PartitionReader, Topic};
@@ -78,10 +76,12 @@ impl Topic {
         partition: i32,
         leader_epoch: i32,
     ) -> Result<Option<(i32, i64)>> {
-        let partitions =
-            vec![OffsetForLeaderPartition { partition, leader_epoch, ..Default::default() }];
-        let topics = vec![OffsetForLeaderTopic { topic: self.name.to_string(), partitions }];
-        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
+        let request = OffsetForLeaderEpochRequest::for_partitions([EpochQuery {
+            topic: &self.name,
+            partition,
+            epoch: LeaderEpoch(leader_epoch),
+            current_epoch: LeaderEpoch::NONE,
+        }]);
         self.query_leader(partition, request, epoch_end_result).await
     }
 
