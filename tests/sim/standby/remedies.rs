@@ -24,7 +24,7 @@ macro_rules! cases {
 
             $(
                 #[test]
-                #[ignore = "slow: two clusters for each code"]
+                #[ignore = "long: two clusters for each code"]
                 fn $code() {
                     desk::run_case(stringify!($code), $setup, $cause);
                 }
