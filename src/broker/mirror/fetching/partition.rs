@@ -15,7 +15,8 @@
 //! | any | Parked | the leader has moved, or the partition's state machine has to decide |
 //!
 //! A leader replaces no records within its epoch, and each fetch names that epoch. So one
-//! comparison holds until the epoch changes, or the broker may have been restored.
+//! comparison holds until the epoch changes, the broker may have been restored, or somebody else
+//! appends to the log, as the partition's previous fetcher still can.
 
 use std::time::Duration;
 
@@ -107,6 +108,8 @@ pub struct FetchedPartition {
     append: Option<PendingAppend>,
     gap: Option<Gap>,
     agreement: Option<Agreement>,
+    /// The log's end as it was last read, or as this fetcher's last append has left it.
+    known_end: Option<Offset>,
     leader_epoch: LeaderEpoch,
     source_epoch: LeaderEpoch,
     /// The highest epoch reported since the assignment; `None` until a fetch has succeeded.
@@ -123,6 +126,7 @@ impl Default for FetchedPartition {
             append: None,
             gap: None,
             agreement: None,
+            known_end: None,
             leader_epoch: LeaderEpoch::NONE,
             source_epoch: LeaderEpoch::NONE,
             reported_epoch: None,
@@ -243,8 +247,14 @@ impl FetchedPartition {
         let is_same_leader = self.is_fenced() && self.source_epoch == source_epoch;
         let agreement = self.agreement.filter(|_| is_same_leader);
         let append = self.append.take();
-        *self =
-            FetchedPartition { append, agreement, leader_epoch, source_epoch, ..Self::default() };
+        *self = FetchedPartition {
+            append,
+            agreement,
+            known_end: agreement.and(self.known_end),
+            leader_epoch,
+            source_epoch,
+            ..Self::default()
+        };
         if is_compared && agreement.is_none() {
             self.agree(LeaderEpoch::NONE, cx);
         }
@@ -309,6 +319,9 @@ impl FetchedPartition {
         if log.end == Offset::ZERO && log.copy_start > Offset::ZERO {
             let source_start = log.copy_start;
             return self.end(FetchEvent::OutOfRange { source_start, log_end: log.end }, cx);
+        }
+        if self.known_end.replace(log.end).is_some_and(|known_end| log.end > known_end) {
+            self.agreement = None;
         }
         if !log.has_history && self.agreement.is_none() {
             self.agree(LeaderEpoch::NONE, cx);
@@ -396,6 +409,9 @@ impl FetchedPartition {
         cx: &mut EventContext<'_>,
     ) {
         let Some(append) = self.append.take_if(|append| append.ticket == ticket) else { return };
+        if let Ok(log_end) = result {
+            self.known_end = Some(log_end);
+        }
         match (append.receipt, result) {
             (Some(receipt), Ok(log_end)) => self.confirm(receipt, Some(log_end), cx),
             (Some(receipt), Err(fault)) => self.on_append_failed(fault, &receipt, cx),
