@@ -124,10 +124,22 @@ impl MirrorFetcherState {
         let short = !fetch.is_long_poll;
 
         let task = self.tasks.spawn(async move {
+            if fetch.would_hide_restart() {
+                return MirrorFetcherMsg::Unsent(ticket);
+            }
             let outcome = Box::pin(fetch.run()).await;
             MirrorFetcherMsg::Responded { ticket, outcome }
         });
         self.stage = Stage::Fetching { short, _task: AbortOnDrop::new(task) };
+    }
+
+    /// Sends the request again, as one that follows an interruption.
+    fn on_unsent(&mut self, ticket: Ticket) {
+        if ticket == self.ticket && matches!(self.stage, Stage::Fetching { .. }) {
+            self.restart_session();
+            self.link.was_interrupted = true;
+            self.fetch_next();
+        }
     }
 
     /// Step 3: receives the result of a request, unless that was abandoned.
@@ -162,6 +174,7 @@ impl MirrorFetcherState {
             return self.recover(Fault::SessionRefused(code));
         }
 
+        let is_withheld = response.body.is_withheld();
         self.continue_session(&response);
         for (id, data) in self.take_partitions(&mut response) {
             self.hand_over_partition(id, self.ticket, data);
@@ -170,7 +183,9 @@ impl MirrorFetcherState {
         self.adapt_connections(&response);
         let is_throttled = response.body.throttle_time_ms > 0;
         stalls::check_for_stall(self, is_throttled);
-        self.report_contacts();
+        if !is_withheld {
+            self.report_contacts();
+        }
 
         self.link.retries.reset();
         self.fetch_next();
@@ -414,6 +429,8 @@ pub enum MirrorFetcherMsg {
     LocalStartsFound(LocalStarts),
     /// The pause after a request is over.
     BackoffTimeout(Ticket),
+    /// A request was not sent, because neither its session nor its connection existed yet.
+    Unsent(Ticket),
     /// Something that only concerns a standby.
     Standby(FetcherStandbyMsg),
 }
@@ -520,13 +537,15 @@ struct Link {
     retries: Retries,
     /// Whether the mirror was notified that the broker does not respond.
     failing: bool,
+    /// Whether any response has been used.
+    has_responded: bool,
     /// Whether the connection or the session was lost since the last response.
     was_interrupted: bool,
     /// When a request has last got no response.
     failed_at: Ticket,
     /// Whether the broker has ever named a follower instead of sending records.
     was_redirected: bool,
-    /// The request in flight, or during an interruption the first one that failed.
+    /// The last request that has continued a session before any interruption.
     lost_request: Option<LostRequest>,
     last_response: SharedMoment,
     /// When the last request was sent.
@@ -539,6 +558,7 @@ impl Link {
             second_lane: false,
             retries: pacing::link_retries(config),
             failing: false,
+            has_responded: false,
             was_interrupted: false,
             failed_at: Ticket::default(),
             was_redirected: false,
@@ -626,6 +646,7 @@ impl MirrorFetcherState {
                 stalls::on_local_starts_found(self, starts);
             }
             MirrorFetcherMsg::BackoffTimeout(ticket) => self.on_wait_over(ticket),
+            MirrorFetcherMsg::Unsent(ticket) => self.on_unsent(ticket),
             MirrorFetcherMsg::Standby(message) => standby::on_message(self, message),
         }
 

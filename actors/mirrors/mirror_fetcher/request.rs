@@ -36,6 +36,8 @@ pub(super) struct Fetch {
     pub(super) parts: Vec<PartFetch>,
     /// After a broken connection, the request whose session is looked for first.
     pub(super) lost: Option<LostRequest>,
+    /// Whether the broker is taken for the process that has sent the last response.
+    pub(super) trusts_broker: bool,
     pub(super) is_long_poll: bool,
     /// Whether to use a version in which the broker cannot name a follower, if it has one.
     pub(super) is_leader_only: bool,
@@ -80,6 +82,14 @@ pub enum Discard {
 }
 
 impl Fetch {
+    /// Whether a broker that was restarted, perhaps with an older log, would answer it as if
+    /// nothing had happened. Only an old session or an old connection would show that.
+    pub(super) fn would_hide_restart(&self) -> bool {
+        self.trusts_broker
+            && self.request.session_epoch <= 0
+            && self.client.reconnecting(self.broker, self.lane).open_connection().is_none()
+    }
+
     /// Sends the request and waits for the response.
     pub(super) async fn run(self) -> Result<SourceResponse, CallError> {
         let link = self.client.reconnecting(self.broker, self.lane);

@@ -33,6 +33,7 @@ impl MirrorFetcherState {
     /// Advances the fetch session. After an interruption, the logs are compared again.
     pub(super) fn continue_session(&mut self, response: &SourceResponse) {
         self.session.on_response(response.body.session_id);
+        self.link.has_responded = true;
 
         if std::mem::take(&mut self.link.was_interrupted) {
             self.contacts.check_soon();

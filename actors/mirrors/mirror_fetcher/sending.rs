@@ -44,7 +44,8 @@ impl MirrorFetcherState {
         self.link.sent_at = self.host.clock.now();
         let request = self.next_request(limits);
         if !self.link.was_interrupted {
-            self.link.lost_request = LostRequest::of(&request, previous);
+            self.link.lost_request =
+                LostRequest::of(&request, previous).or(self.link.lost_request);
         }
 
         Fetch {
@@ -55,6 +56,7 @@ impl MirrorFetcherState {
             request,
             parts,
             lost: self.link.lost_request.filter(|_| self.link.was_interrupted),
+            trusts_broker: self.link.has_responded && !self.link.was_interrupted,
             is_long_poll: !is_short,
             is_leader_only: self.link.was_redirected,
             timeout: wait + self.config.fetch.request_timeout,

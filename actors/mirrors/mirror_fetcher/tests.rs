@@ -423,6 +423,24 @@ async fn logs_are_compared_again_after_a_lost_connection() {
     fetcher.event(FetchEvent::Outdated).await;
 }
 
+#[tokio::test]
+async fn logs_are_compared_again_if_neither_session_nor_connection_continues() {
+    let mut fetcher = Fetcher::start_with(false, Some(5)).await;
+    fetcher.compared(false);
+    // Without a session. The test has not yielded, so no connection is open either.
+    fetcher.finish(Ok(SourceResponse::default()));
+    while !fetcher.running.state.link.was_interrupted {
+        let next = tokio::time::timeout(WAIT_TIMEOUT, fetcher.running.mailbox.recv());
+        let message = next.await.unwrap().unwrap();
+        fetcher.send(message);
+    }
+
+    fetcher.respond(records(6, 1));
+    fetcher.compared(true);
+    // Fails if the record was appended first.
+    fetcher.event(FetchEvent::Outdated).await;
+}
+
 /// Loses the request after `idle_responses` that followed a record, and finds its session again.
 async fn resume_session_after(idle_responses: u64) -> Fetcher {
     let mut fetcher = Fetcher::start_with(false, Some(5)).await;
