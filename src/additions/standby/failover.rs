@@ -199,7 +199,8 @@ impl Standby {
         let below: BTreeSet<_> =
             below.map(|partition| (&partition.topic_name, partition.partition_index)).collect();
         unavailable.extend(working.extract_if(.., |row| {
-            row.source.is_unavailable || below.contains(&(&row.topic, row.partition))
+            row.source.outage.as_ref().is_some_and(outlasts_response)
+                || below.contains(&(&row.topic, row.partition))
         }));
         let source = self.source_health(is_readable, unavailable.is_empty());
         Assessment {
@@ -247,6 +248,17 @@ impl Standby {
         }
         fetched
     }
+}
+
+/// Whether the cause of an outage can still hold although the partition's leader has responded
+/// since. The brokers notice the end of a silence only with their next probe.
+fn outlasts_response(cause: &Problem) -> bool {
+    !matches!(
+        cause,
+        Problem::SourceBrokersSilent
+            | Problem::SourceLeadersMissing { .. }
+            | Problem::SourceLeadersSilent { .. }
+    )
 }
 
 /// A preview that fails or is slow must not prevent a failover, so its error is only reported.

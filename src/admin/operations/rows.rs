@@ -79,8 +79,8 @@ pub struct SourceLog {
     /// When the source last confirmed `end_offset`.
     pub heard_ms: Option<i64>,
     pub min_isr: MinIsr,
-    /// Whether it has been unable to take writes for longer than an election explains.
-    pub is_unavailable: bool,
+    /// Why it has been unable to take writes for longer than an election explains, if it has.
+    pub outage: Option<Problem>,
     /// The round trip to the leader, while the partition is fetched.
     pub round_trip_ms: Option<u32>,
     /// How many offsets the source has beyond those that were known at the stop, if any.

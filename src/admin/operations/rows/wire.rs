@@ -41,7 +41,7 @@ fn source_log(partition: &DescribedMirrorPartition) -> SourceLog {
         end_offset: known(partition.source_offset),
         age_ms: known(partition.source_offset_age_ms),
         heard_ms: known(partition.source_heard_ms),
-        is_unavailable: partition.outage.cause.is_some(),
+        outage: partition.outage.cause.as_ref().map(Problem::decode),
         round_trip_ms: partition.round_trip_ms.try_into().ok(),
         topic_id: partition.has_own_topic_id.then_some(TopicId(partition.source_topic_id)),
         ..SourceLog::default()
