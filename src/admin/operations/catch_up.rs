@@ -104,6 +104,12 @@ fn cannot_catch_up(row: &PartitionRow) -> bool {
     .any(|state| row.is(state))
 }
 
+/// Whether a partition's lag is current. For a few seconds, it outlasts a broken link.
+fn is_fetched(row: &PartitionRow) -> bool {
+    row.is(MirroringState::Mirroring)
+        && !matches!(row.reason, Some(Problem::LeaderUnreachable { .. }))
+}
+
 /// Whether an offset topic is held back by another partition. If that partition is awaited too, it
 /// keeps the wait going. Otherwise the last copy of offsets reports it.
 fn waits_for_other_topics(row: &PartitionRow) -> bool {
@@ -142,7 +148,7 @@ impl CatchUp {
         // An offset topic that is written to stays behind on purpose.
         let has_no_lag =
             |row: &PartitionRow| row.lag.is_some_and(|lag| lag == 0 || row.is_offset_topic);
-        let level = rows.iter().filter(|row| row.is(MirroringState::Mirroring) && has_no_lag(row));
+        let level = rows.iter().filter(|row| is_fetched(row) && has_no_lag(row));
         for row in level {
             let target =
                 self.targets.entry((row.topic.clone(), row.partition)).or_insert(i64::MAX);
