@@ -289,7 +289,7 @@ fn truncate_to(
     let discards = has_open_transaction || (to < log.end && !log.is_empty());
     let may_lose_records = discards || (source_start > log.start && !log.is_empty());
 
-    let follows_deletions = context.row.has_diverged;
+    let follows_deletions = !was_writable;
     let mut plan = StartPlan { to, local_from: to, source_start, discards, follows_deletions };
     if was_writable {
         failback::correct_plan(&context.lead.record, &mut plan, compared.source_end);
