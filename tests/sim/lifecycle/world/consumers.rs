@@ -35,6 +35,8 @@ struct Member {
     id: String,
     epoch: i32,
     owned: Vec<TopicPartitions>,
+    /// Whether a join has failed visibly, instead of waiting.
+    was_refused: bool,
 }
 
 struct Trial {
@@ -80,9 +82,9 @@ impl Consumers {
     pub async fn poll_trial(&mut self, venue: &Venue, partition: Partition) -> Outcome {
         let view = observe::cluster(venue).await;
         let Some(view) = view.partitions.get(&partition) else { return missing_topic() };
-        let is_new = self.trial.is_none();
         // Without the source's offset, nothing tells a trial from a group that runs here.
-        if is_new && !(view.is_copy() && view.offsets.contains_key(&Group::Billing)) {
+        if self.trial.is_none() && !(view.is_copy() && view.offsets.contains_key(&Group::Billing))
+        {
             return Outcome::Refused("a trial begins with a copied offset".to_owned());
         }
         let member = self.new_member();
@@ -97,11 +99,12 @@ impl Consumers {
                 return Outcome::Refused(why);
             }
             let (finished, read_to) = read(view, Group::Billing, usize::MAX);
+            let is_first = trial.position.is_none();
             let position = *trial.position.get_or_insert(read_to);
             let member = Some(&trial.member);
             let answer = commit(venue, Group::Billing, partition, position, member).await;
-            // One whose first commit is accepted is the group itself, which has moved.
-            let is_real = is_new && answer == ErrorCode::None;
+            // One that was never refused is the group itself, which has moved.
+            let is_real = is_first && !trial.member.was_refused && answer == ErrorCode::None;
             outcome = Outcome::Consumed(Consumption {
                 group: Group::Billing,
                 partition,
@@ -127,7 +130,8 @@ impl Consumers {
 
     fn new_member(&mut self) -> Member {
         self.joins += 1;
-        Member { id: format!("member-{}", self.joins), epoch: 0, owned: Vec::new() }
+        let id = format!("member-{}", self.joins);
+        Member { id, epoch: 0, owned: Vec::new(), was_refused: false }
     }
 }
 
@@ -222,7 +226,10 @@ impl Member {
                     self.epoch = 0;
                     self.owned.clear();
                 }
-                Err(error) => return Err(error.to_string()),
+                Err(error) => {
+                    self.was_refused |= error.code() == Some(ErrorCode::GroupAuthorizationFailed);
+                    return Err(error.to_string());
+                }
             }
         }
         Err("the member has not got the partition".to_owned())
