@@ -351,13 +351,6 @@ async fn permit_truncation(nodes: &mut TestNodes, id: TopicIdPartition) {
 async fn a_new_leader_of_a_mirror_knows_how_far_the_source_was_compacted() {
     for (epoch, is_kept) in [(0, true), (1, false)] {
         let mut nodes = TestNodes::start(2, "log.cleanup.policy=compact").await;
-        // Otherwise the log is emptied only once an operator consents.
-        nodes.agree(&[MetadataRecord::Config(raft::ConfigRecord {
-            resource: raft::ResourceKind::Mirror,
-            name: "m".to_owned(),
-            key: "mirror.follow.truncation".to_owned(),
-            value: Some("true".to_owned()),
-        })]);
         let id = create_mirrored(&mut nodes).await;
         let first = nodes.node(1).partitions.get(&id).unwrap();
         begin_mirroring(&first, LeaderEpoch(0)).await;
@@ -379,11 +372,8 @@ async fn a_new_leader_of_a_mirror_knows_how_far_the_source_was_compacted() {
         let appended =
             second.mirror_append(LeaderEpoch(1), Offset(11), batches, source, WAIT_TIMEOUT).await;
         assert_eq!(appended.is_ok(), is_kept, "{appended:?}");
-        // A log is emptied only in a new leader epoch.
-        eventually("the leader has decided", || is_kept || second.shared().is_truncating()).await;
-        elect(&mut nodes, id, 2, 2).await;
-        let expected = Offset(if is_kept { 21 } else { 0 });
-        eventually("the log is kept or emptied", || view.log_end() == expected).await;
+        // An outdated log stays as it is until it has a successor.
+        assert_eq!(view.log_end(), Offset(if is_kept { 21 } else { 11 }));
     }
 }
 

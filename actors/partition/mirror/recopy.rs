@@ -38,12 +38,10 @@ pub(super) enum Recopy {
     Replacing,
 }
 
-/// Whether the log may get a successor. Otherwise it is emptied: the live topic has all that
-/// matters of a replacement, and a damaged log sets its segments aside.
+/// Whether the log may get a successor. A replacement is emptied instead, because the live topic
+/// has all of it that matters.
 pub(super) fn is_possible(runner: &MirrorRunner) -> bool {
-    runner.host.image().has_mirror_ownership_formats()
-        && runner.source.staging_id.is_none()
-        && runner.lease.view.repair_start().is_none()
+    runner.source.staging_id.is_none()
 }
 
 /// Whether a truncation at `to` is known to need a successor. Without `to`, the log is outdated.

@@ -56,8 +56,7 @@ impl MirrorRunner {
         None
     }
 
-    /// Empties an outdated log that can have no successor. The same records come back, so groups
-    /// keep their offsets.
+    /// Empties an outdated replacement. The same records come back, so groups keep their offsets.
     pub(super) fn copy_again(&mut self, machine: &PartitionMirror) {
         if self.prepare_truncation(machine, None, LeaderEpoch::NONE) {
             tracing::warn!(

@@ -2,6 +2,7 @@
 //! under faults are among the histories of `lifecycle`.
 
 mod live_keys;
+mod second_copy;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

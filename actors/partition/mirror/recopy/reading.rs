@@ -14,7 +14,7 @@ use mirror::problem::Problem;
 use protocol::batch::{self, BatchHeader, RecordBatch};
 use protocol::control::mirror_gap;
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
-use raft::MirrorName;
+use raft::{MetadataImage, MirrorName};
 use storage::{LogConfig, ReadMode, ReadView, Successor, WholeSuccessor};
 
 use crate::host::Host;
@@ -37,6 +37,10 @@ const SPACE_RETRIES: Retries = Retries::doubling_ms(1_000, 300_000);
 
 const NO_SPACE: &str = "this compacted partition has to be copied again, and waits until the disk \
                         of its leader has space for a second copy";
+
+const NEEDS_UPGRADE: &str = "this compacted partition has to be copied again; to allow that, \
+                             upgrade every node of its cluster, and run 'kafka-features upgrade \
+                             --feature heliograph.version=3' there";
 
 /// Why an attempt has ended.
 enum Failure {
@@ -87,12 +91,19 @@ pub(super) struct SourceCopy {
 }
 
 impl SourceCopy {
-    /// Waits for space and for the source as long as it takes, and shows why. A failure of the
-    /// partition would end the operator's consent.
+    /// Waits for an upgrade, for space and for the source as long as it takes, and shows why. A
+    /// failure of the partition would end the operator's consent.
     ///
     /// # Errors
-    /// The source has lost records since the logs were compared, or this log is damaged.
+    /// The source has lost records since the logs were compared.
     pub(super) async fn run(self) -> Result<WholeSuccessor, Problem> {
+        // An older release would neither complete an interrupted replacement nor follow one.
+        if !self.host.image().has_mirror_ownership_formats() {
+            self.holes.set_obstacle(Some(Problem::other(NEEDS_UPGRADE)));
+            self.host.until_image(MetadataImage::has_mirror_ownership_formats).await;
+            self.holes.set_obstacle(None);
+        }
+
         let mut retries = RETRIES;
         let mut space_retries = SPACE_RETRIES;
 
@@ -100,10 +111,8 @@ impl SourceCopy {
             let (cause, pauses) = match Box::pin(self.attempt()).await {
                 Ok(successor) => return Ok(successor),
                 Err(Failure::NoSpace) => (Problem::other(NO_SPACE), &mut space_retries),
-                Err(Failure::Other(cause)) if self.view.repair_start().is_none() => {
-                    (cause, &mut retries)
-                }
-                Err(Failure::Diverged(cause) | Failure::Other(cause)) => return Err(cause),
+                Err(Failure::Other(cause)) => (cause, &mut retries),
+                Err(Failure::Diverged(cause)) => return Err(cause),
             };
 
             tracing::warn!(log = %self.view.id(), %cause, "the second copy of the log is retried");
@@ -118,11 +127,13 @@ impl SourceCopy {
         let source = self.services.source_reader(&self.mirror, self.source.clone());
         let mut source = source.ok_or(Problem::Restarting)?;
         let theirs = source.offsets().await?;
-        let mut writer = self.begin(theirs.start).await?;
+        let intact_end = self.intact_end();
+        let mut writer = self.begin(theirs.start, intact_end).await?;
         self.holes.set_obstacle(None);
 
         // Positions must not arrive before the records that they cover, so the fetcher brings the
-        // newer ones. Those of the old log cover records that are discarded.
+        // newer ones. Those of the old log cover records that are discarded. An application would
+        // skip input with either, so a key that has no other position is better absent.
         let limit = if self.holds_positions { self.kept_end } else { Offset(i64::MAX) };
         let mut highest_end = theirs.end;
         let mut next = theirs.start;
@@ -157,6 +168,10 @@ impl SourceCopy {
         }
         // This fails if the source's leader has changed.
         source.offsets().await?;
+        // Only a log that is still damaged sets aside what its successor has left out.
+        if self.intact_end() > intact_end {
+            return Err(Problem::other("the damaged log has been repaired meanwhile").into());
+        }
 
         if let Some(first) = first_hole {
             self.suspect(first..next).await?;
@@ -164,11 +179,19 @@ impl SourceCopy {
         Ok(successor)
     }
 
-    async fn begin(&self, source_start: Offset) -> Result<SuccessorWriter, Failure> {
+    /// The end of the batches that stay and can be trusted.
+    fn intact_end(&self) -> Offset {
+        self.view.repair_start().map_or(self.kept_end, |damaged| damaged.min(self.kept_end))
+    }
+
+    async fn begin(
+        &self,
+        source_start: Offset,
+        kept_end: Offset,
+    ) -> Result<SuccessorWriter, Failure> {
         let log_dir = self.host.log_dir().map_err(Problem::other)?;
         let config = self.config.clone();
         let view = Arc::clone(&self.view);
-        let kept_end = self.kept_end;
 
         off_thread(move || {
             let own_start = view.log_start();
