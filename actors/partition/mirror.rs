@@ -14,6 +14,7 @@ pub(crate) mod copy_limit;
 pub(crate) mod holes;
 pub(super) mod log_start;
 pub(crate) mod older_records;
+pub(crate) mod own_keys;
 pub(crate) mod own_log;
 pub(crate) mod preview;
 pub(crate) mod published;
@@ -23,6 +24,7 @@ pub(crate) mod totals;
 
 mod append;
 mod demands;
+mod doubted_keys;
 pub(super) mod effects;
 mod facts;
 mod recopy;

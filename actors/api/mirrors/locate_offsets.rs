@@ -40,7 +40,7 @@ async fn refusal(broker: &Broker, id: TopicIdPartition) -> LocatedPartition {
     LocatedPartition {
         partition: id.partition.0,
         error_code: ErrorCode::NotLeaderOrFollower.code(),
-        has_lost_records: matches!(reason, Some(Problem::Diverged { .. })),
+        has_lost_records: reason.is_some_and(Problem::is_loss_of_records),
         may_have_lost_records: diverged.is_some_and(|row| row.attempt >= 0),
         ..LocatedPartition::default()
     }

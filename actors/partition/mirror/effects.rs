@@ -38,7 +38,7 @@ pub(in crate::partition) fn execute(
         }
         MirrorEffect::QuerySource => runner.query_source(),
         MirrorEffect::CompareLogs { epoch, backfilled_epoch } => {
-            runner.compare_logs(epoch, backfilled_epoch);
+            runner.compare_logs(machine, epoch, backfilled_epoch);
         }
         MirrorEffect::CountRemoval(plan) => runner.count_removal(plan),
         MirrorEffect::Truncate { to } if recopy::is_needed(runner, Some(to)) => {

@@ -6,14 +6,15 @@ use std::sync::Arc;
 use mirror::problem::Problem;
 use mirror::removal::StartPlan;
 use mirror::{
-    DesiredState, LogEvent, MirrorEvent, MirroringState, SourceEvent, StopEvent, StoreEvent,
-    StoredState,
+    DesiredState, LogEvent, MirrorEvent, MirroringState, PartitionMirror, SourceEvent, StopEvent,
+    StoreEvent, StoredState,
 };
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 use protocol::messages::record_mirror_stops_request::StoppedPartition;
 use raft::{MetadataImage, MirrorDesired, MirrorRole};
 use tokio::time::Instant;
 
+use super::doubted_keys::DoubtedKeys;
 use super::services::StoreError;
 use super::source_repair::SourceRepair;
 use super::{MirrorRunner, own_log, recopy, removal};
@@ -88,7 +89,12 @@ impl MirrorRunner {
         });
     }
 
-    pub(super) fn compare_logs(&mut self, epoch: LeaderEpoch, backfilled_epoch: LeaderEpoch) {
+    pub(super) fn compare_logs(
+        &mut self,
+        machine: &PartitionMirror,
+        epoch: LeaderEpoch,
+        backfilled_epoch: LeaderEpoch,
+    ) {
         // A new leader epoch repeats the effect, which must not read the source's batches again.
         if self.comparison.is_some() {
             return;
@@ -99,9 +105,22 @@ impl MirrorRunner {
         let log = Arc::clone(&self.lease.view);
         let end =
             self.services.compare_logs(&self.mirror, partition, epoch, backfilled_epoch, log);
+        let keys = machine.doubts_source().then(|| DoubtedKeys {
+            host: Arc::clone(&self.host),
+            services: Arc::clone(&self.services),
+            holes: Arc::clone(&self.shared.holes),
+            view: Arc::clone(&self.lease.view),
+            mirror: self.mirror.clone(),
+            source: self.source.clone(),
+            has_consent: machine.may_discard(),
+        });
 
         self.comparison = Some(AbortOnDrop::new(self.tasks.spawn_background(async move {
-            report(end.await.map_or_else(SourceEvent::Failed, SourceEvent::Compared));
+            let compared = match (end.await, keys) {
+                (Ok(prefix), Some(keys)) => Box::pin(keys.check(prefix)).await,
+                (compared, _) => compared,
+            };
+            report(compared.map_or_else(SourceEvent::Failed, SourceEvent::Compared));
         })));
     }
 

@@ -8,27 +8,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use mirror::deleted_keys::{ComparisonStep, KeyComparison, MissedOffsets, Reference};
-use mirror::external_sort::SortSpace;
-use mirror::key_fate::{Outcome, Uncommitted};
 use mirror::problem::Problem;
-use protocol::batch::BatchHeader;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, NodeId, Offset};
 use protocol::messages::fetch_response::PartitionData;
 use raft::MetadataImage;
 use storage::producers::OpenTransaction;
-use storage::{ReadMode, ReadUpTo, ReadView, RepairPlan, ScratchFile};
+use storage::{ReadView, RepairPlan};
 use tokio::time::Instant;
 
 use crate::host::Host;
 use crate::partition::PartitionHandle;
+use crate::partition::mirror::own_keys::{read_own, sort_space};
 use crate::partition::mirror::services::{LogReader, read_patiently};
 use crate::replicas::leader_log;
 use crate::runtime::retries::Retries;
 use crate::runtime::runtimes::run_blocking;
-
-/// Bytes of the replica's log that are read at a time.
-const CHUNK_BYTES: usize = 1 << 20;
 
 /// The pauses between two looks at a log that is catching up.
 const CATCH_UP_POLLS: Retries = Retries::doubling_ms(10, 500);
@@ -218,48 +213,8 @@ pub(super) async fn catch_up(
     Ok(theirs)
 }
 
-/// Keys that do not fit into memory are sorted in a file beside the log.
-fn sort_space(view: &Arc<ReadView>) -> SortSpace {
-    let view = Arc::clone(view);
-    SortSpace::new(move || ScratchFile::create(&view))
-}
-
 fn view_of(partition: &PartitionHandle) -> Result<Arc<ReadView>, Problem> {
     partition.shared().view().ok_or_else(|| Problem::other("the log is not open yet"))
-}
-
-/// Reads one chunk of the replica's log. Blocks on the disk.
-fn read_own(
-    rules: &mut KeyComparison,
-    view: &ReadView,
-    from: Offset,
-    stable_end: Offset,
-) -> Result<(), String> {
-    // These come first, so that a transaction that is aborted meanwhile is in one of the lists.
-    let open = view.open_transactions().into_iter();
-    let open =
-        open.map(|transaction| (transaction.producer_id, transaction.first_offset)).collect();
-
-    let from = from.max(view.log_start());
-    let read = view.read(from, CHUNK_BYTES, ReadUpTo::HighWatermark, ReadMode::MayBlock);
-    let read = read.map_err(|error| error.to_string())?;
-    let aborted = view.aborted_transactions(from, read.next_offset).into_iter();
-    let aborted = aborted
-        .map(|found| ((found.producer_id, found.first_offset), found.last_offset))
-        .collect();
-    let uncommitted = Uncommitted { open, aborted };
-
-    let outcome_of = |header: &BatchHeader| {
-        let outcome = uncommitted.outcome(header.producer_id, header.base_offset);
-        if !header.is_transactional() {
-            Outcome::Committed
-        } else if outcome == Outcome::Open && header.base_offset < stable_end {
-            Outcome::Unmarked
-        } else {
-            outcome
-        }
-    };
-    rules.on_own(read.bytes, outcome_of).map_err(|error| error.to_string())
 }
 
 /// The log of a follower's leader.
@@ -313,6 +268,7 @@ mod tests {
     use std::io;
     use std::path::Path;
 
+    use mirror::key_fate::Uncommitted;
     use mirror::key_table::{KeyTable, LogSide};
     use protocol::ids::{PartitionIndex, TimestampMs, TopicId, TopicName};
     use protocol::record::Record;

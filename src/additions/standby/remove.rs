@@ -83,6 +83,7 @@ fn is_loss(reason: &Problem) -> bool {
             | Problem::TopicRecreated { .. }
             | Problem::ClusterChanged { .. }
             | Problem::Diverged { .. }
+            | Problem::KeysLostAtSource { .. }
     )
 }
 

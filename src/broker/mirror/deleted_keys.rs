@@ -41,6 +41,9 @@ const REMOVALS_MAX: usize = 1 << 21;
 pub enum Reference {
     /// The mirror's source, which may have lost records.
     Source,
+    /// The source of a copy that has failed because of a loss there. No hole explains what it
+    /// lacks, but only the records behind the last one that both logs have can be lost.
+    DoubtedSource,
     /// The partition's leader, which has been repaired.
     Leader,
 }
@@ -114,6 +117,8 @@ pub struct KeyComparison {
     /// The keys of the other log's last chunk. Markers and records without a key have none.
     other_chunk: BTreeMap<Offset, Option<KeyHash>>,
     table: KeyTable,
+    /// The offset after the last record that was found in both logs.
+    shared_end: Offset,
     lost: Option<Offset>,
     pending: Option<Offset>,
     /// What the previous read has found of [`Differences::doubtful`].
@@ -144,6 +149,7 @@ impl KeyComparison {
             other: LogRead { offsets: start..start, highest_end: other.end, gaps: Vec::new() },
             other_transactions: Uncommitted::default(),
             other_chunk: BTreeMap::new(),
+            shared_end: own_start,
             lost: None,
             pending: None,
             doubtful: 0,
@@ -155,7 +161,7 @@ impl KeyComparison {
     /// # Errors
     /// The temporary file has failed, or all that is left depends on an open transaction.
     pub fn next_step(&mut self) -> Result<ComparisonStep, ComparisonError> {
-        if let Some(offset) = self.lost.filter(|_| self.reference == Reference::Source) {
+        if let Some(offset) = self.lost.filter(|_| self.reference != Reference::Leader) {
             return Ok(ComparisonStep::Lost(offset));
         }
         let has_unread = !self.own_unread().is_empty();
@@ -279,8 +285,13 @@ impl KeyComparison {
             return Ok(());
         }
 
-        let Some(key) = key.map(|key| self.table.hash(key)) else { return Ok(()) };
-        let is_replaced = self.other_chunk.get(&offset).is_some_and(|theirs| *theirs != Some(key));
+        let key = key.map(|key| self.table.hash(key));
+        let theirs = self.other_chunk.get(&offset);
+        if theirs == Some(&key) {
+            self.shared_end = self.shared_end.max(offset.next());
+        }
+        let Some(key) = key else { return Ok(()) };
+        let is_replaced = theirs.is_some_and(|theirs| *theirs != Some(key));
         if is_replaced && own.record.outcome != Outcome::Aborted {
             self.lost.get_or_insert(offset);
         }
@@ -335,13 +346,19 @@ impl KeyComparison {
         self.lost = found.lost;
         self.pending = found.pending;
         let surplus = found.surplus.take_sorted()?;
-        self.phase = match surplus.peek() {
-            Some(first) if self.reference == Reference::Source => {
-                self.own_next = first.offset;
-                Phase::Explain(surplus, Box::new(Explanation::new(self.missed, self.caught_up_at)))
+        let (from, missed) = match (surplus.peek().map(|first| first.offset), self.reference) {
+            (Some(first), Reference::Source) => (first, self.missed),
+            (Some(first), Reference::DoubtedSource) => {
+                (first.max(self.shared_end), MissedOffsets::NONE)
             }
-            Some(_) | None => Phase::Remove(surplus),
+            (None, _) | (_, Reference::Leader) => {
+                self.phase = Phase::Remove(surplus);
+                return Ok(());
+            }
         };
+        self.own_next = from;
+        self.phase =
+            Phase::Explain(surplus, Box::new(Explanation::new(missed, self.caught_up_at)));
         Ok(())
     }
 }

@@ -311,6 +311,19 @@ impl PartitionMirror {
         matches!(self, PartitionMirror::Preparing { step: PreparingStep::Comparing { .. }, .. })
     }
 
+    /// Whether it compares the logs again, after it has failed with a source that had diverged.
+    #[must_use]
+    pub fn doubts_source(&self) -> bool {
+        let has_failed = |row: &StoredState| row.previous == MirroringState::Failed;
+        self.is_comparing() && self.row().is_some_and(|row| row.has_diverged && has_failed(row))
+    }
+
+    /// Whether it prepares, and may lose records in order to follow its source.
+    #[must_use]
+    pub fn may_discard(&self) -> bool {
+        matches!(self, PartitionMirror::Preparing { context, .. } if !context.keeps_records())
+    }
+
     /// Whether a stop has fixed the end of the copy, and is now ending its open transactions.
     #[must_use]
     pub fn is_ending_transactions(&self) -> bool {

@@ -115,6 +115,12 @@ impl Problem {
         matches!(self, Problem::OffsetsWait { .. })
     }
 
+    /// Whether this reason of a partition says that its source has lost records of the copy.
+    #[must_use]
+    pub fn is_loss_of_records(&self) -> bool {
+        matches!(self, Problem::Diverged { .. } | Problem::KeysLostAtSource { .. })
+    }
+
     /// Whether this reason of a partition says why its deleted keys are not being removed.
     #[must_use]
     pub fn is_obstacle_to_key_repair(&self) -> bool {

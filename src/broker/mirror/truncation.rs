@@ -60,6 +60,8 @@ pub struct CommonPrefix {
     pub end: Offset,
     /// Whether all records below `end` are known to be shared.
     pub is_proven: bool,
+    /// A record below `end` that the source has lost, as only its key shows.
+    pub lost_key: Option<Offset>,
 }
 
 impl CommonPrefix {
@@ -78,6 +80,7 @@ impl CommonPrefix {
             source_end: Offset::ZERO,
             end,
             is_proven: false,
+            lost_key: None,
         }
     }
 }

@@ -117,6 +117,7 @@ fn result_of(
                 source_end,
                 end,
                 is_proven,
+                lost_key: None,
             })
             .into()
         }

@@ -1,10 +1,11 @@
 //! A source that has lost nothing, although its answers resemble a loss. The copy continues
-//! without an operator.
+//! without an operator. One that has failed continues at a start, unless its keys show a loss.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actors::runtime::entropy::Entropy;
+use mirror::problem::Problem;
 use protocol::api::{ApiKey, Request, Response};
 use protocol::batch::{self, RecordBatch};
 use protocol::error_code::ErrorCode;
@@ -12,9 +13,10 @@ use protocol::ids::{LeaderEpoch, Offset};
 use protocol::messages::fetch_response::{EpochEndOffset, PartitionData};
 use tracing::Level;
 
+use super::tombstones::{partition, table, write};
 use crate::harness::faults::proxy::{Proxy, RequestFaults, Rewriter};
 use crate::harness::mirroring::clients::Producer;
-use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start};
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
 use crate::harness::mirroring::pair::{self, Pair, restart, start_site};
 use crate::harness::mirroring::site::{Site, TOPIC, retry};
 use crate::harness::simulation::{Crash, in_virtual_time};
@@ -98,6 +100,17 @@ fn remove_batches(data: &mut PartitionData, epoch: LeaderEpoch) {
 
 /// Runs a story with a source that has three records in each of two leader epochs.
 fn run(disguise: Disguise, story: impl AsyncFnOnce(&mut Pair, &Kafka)) {
+    run_without_mirror(disguise, async |pair, kafka| {
+        pair.write(3).await;
+        restart(&mut pair.source, Crash::Kill).await;
+        pair.write(3).await;
+        pair.standby.create_mirror(&pair.source).await;
+        pair.standby.start(Start::Keep).await;
+        Box::pin(story(pair, kafka)).await;
+    });
+}
+
+fn run_without_mirror(disguise: Disguise, story: impl AsyncFnOnce(&mut Pair, &Kafka)) {
     in_virtual_time(1, pair::trace_level(), async |trace: &Trace| {
         let source = start_site(2, false, trace).await;
         let standby = start_site(3, false, trace).await;
@@ -108,11 +121,6 @@ fn run(disguise: Disguise, story: impl AsyncFnOnce(&mut Pair, &Kafka)) {
         source.create_topic(TOPIC, 1).await;
 
         let mut pair = Pair::new(1, source, standby, 1);
-        pair.write(3).await;
-        restart(&mut pair.source, Crash::Kill).await;
-        pair.write(3).await;
-        pair.standby.create_mirror(&pair.source).await;
-        pair.standby.start(Start::Keep).await;
         Box::pin(story(&mut pair, &kafka)).await;
         pair.end(trace).await;
     });
@@ -125,7 +133,10 @@ async fn forget_last_epoch(pair: &mut Pair, kafka: &Kafka, end: i64) -> Disguise
     pair.standby.cluster.to_source.cut();
     restart(&mut pair.source, Crash::Kill).await;
     pair.write(3).await;
+    reconnect_without_last_epoch(pair, kafka, end).await
+}
 
+async fn reconnect_without_last_epoch(pair: &Pair, kafka: &Kafka, end: i64) -> Disguise {
     let (_, log) = pair.source.leader(0).await;
     let [previous, epoch, next] = [2, 5, 6].map(|at| log.epoch_at(Offset(at)).unwrap());
     assert!(previous < epoch && epoch < next);
@@ -154,6 +165,52 @@ fn loss_that_later_looks_like_a_forgotten_epoch_waits_for_a_start() {
 
         pair.standby.start(Start::Keep).await;
         assert_eq!(pair.converge().await.len(), 9);
+    });
+}
+
+/// A compacted copy of the keys 0 to 5 fails with a loss of the last three. That then looks like a
+/// forgotten epoch, after which the source has written `later_keys`. The operator starts the copy.
+async fn start_after_disguised_loss(pair: &mut Pair, kafka: &Kafka, later_keys: &[u8]) {
+    pair.source.set(TOPIC_RESOURCE, TOPIC, "cleanup.policy", "compact").await;
+    write(&pair.source, &[0, 1, 2], Some(b"value")).await;
+    restart(&mut pair.source, Crash::Kill).await;
+    write(&pair.source, &[3, 4, 5], Some(b"value")).await;
+    pair.standby.create_mirror(&pair.source).await;
+    pair.standby.start(Start::Keep).await;
+    wait_for_end(&pair.standby, 6).await;
+
+    pair.standby.cluster.to_source.cut();
+    restart(&mut pair.source, Crash::Kill).await;
+    write(&pair.source, later_keys, Some(b"newer")).await;
+    let truth = reconnect_without_last_epoch(pair, kafka, 3).await;
+    pair.row("FAILED", |row| row.state == "FAILED" && row.attempt < 0).await;
+    kafka.set(truth);
+    pair.standby.start(Start::Keep).await;
+}
+
+#[test]
+fn failed_copy_resumes_if_the_source_has_all_its_keys() {
+    run_without_mirror(Disguise::Nothing, async |pair, kafka| {
+        start_after_disguised_loss(pair, kafka, &[3, 4, 5]).await;
+        wait_for_end(&pair.standby, 9).await;
+        let (_, copy) = pair.standby.leader(0).await;
+        assert_eq!(table(&copy), table(&pair.source.leader(0).await.1));
+    });
+}
+
+#[test]
+fn failed_copy_needs_consent_if_the_source_lacks_a_key() {
+    run_without_mirror(Disguise::Nothing, async |pair, kafka| {
+        start_after_disguised_loss(pair, kafka, &[3, 4, 6]).await;
+        let lost = Some(Problem::KeysLostAtSource { offset: 5 });
+        let row =
+            pair.row("the lost key", |row| row.reason.as_ref().map(Problem::decode) == lost).await;
+        assert_eq!((row.state.as_str(), row.high_watermark), ("FAILED", 6));
+
+        pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.follow.truncation", "true").await;
+        pair.standby.start(Start::Keep).await;
+        wait_for_end(&pair.standby, 9).await;
+        assert!(partition(&pair.standby).may_keep_deleted_keys());
     });
 }
 

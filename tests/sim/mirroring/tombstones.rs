@@ -36,12 +36,12 @@ fn newest_records(log: &ReadView) -> BTreeMap<u8, (i64, bool)> {
 }
 
 /// The offset of each key's value.
-fn table(log: &ReadView) -> BTreeMap<u8, i64> {
+pub(super) fn table(log: &ReadView) -> BTreeMap<u8, i64> {
     let values = newest_records(log).into_iter().filter(|(_, (_, has_value))| *has_value);
     values.map(|(key, (offset, _))| (key, offset)).collect()
 }
 
-fn partition(site: &Site) -> PartitionImage {
+pub(super) fn partition(site: &Site) -> PartitionImage {
     let newest = site.brokers().into_iter().max_by_key(|node| node.host.image_version());
     let image = newest.unwrap().host.image();
     PartitionImage::clone(&image.topics.by_name(TOPIC).unwrap().partitions[&PartitionIndex(0)])
@@ -57,7 +57,7 @@ async fn watch(what: &str, holds: impl Fn() -> bool) {
     assert!(timeout(WAIT_TIMEOUT, watching).await.is_ok(), "gave up on {what}");
 }
 
-async fn write(site: &Site, keys: &[u8], value: Option<&[u8]>) {
+pub(super) async fn write(site: &Site, keys: &[u8], value: Option<&[u8]>) {
     let now = site.brokers()[0].host.clock.wall_time();
     let add = |batch: BatchBuilder, key: &u8| batch.record(now, Some(&[*key]), value);
     let batch = keys.iter().fold(BatchBuilder::new(), add).build();

@@ -73,14 +73,15 @@ impl Differences {
         let Some((newest, missed)) = self.newest_committed(read, theirs, keys)? else {
             return Ok(());
         };
-        // A tombstone differs only if it was aborted there, which an older value shows.
+        // A tombstone differs only if it was aborted or lost there, which an older value shows.
         let has_value_there = theirs.newest.is_some_and(|record| !record.is_tombstone);
-        if newest.is_tombstone && !(newest.producer.is_some() && has_value_there) {
+        let may_be_void = newest.producer.is_some() || self.reference == Reference::DoubtedSource;
+        if newest.is_tombstone && !(may_be_void && has_value_there) {
             return Ok(());
         }
 
         // A transaction may be unable to end until this follower is in sync.
-        let open_from = theirs.open_from.filter(|_| self.reference == Reference::Source);
+        let open_from = theirs.open_from.filter(|_| self.reference != Reference::Leader);
         let fate = read.fate(KeyState { open_from, ..theirs }, newest.offset);
         let (missed, kept, is_doubtful) = match fate {
             Fate::Alive | Fate::Unknown => return Ok(()),

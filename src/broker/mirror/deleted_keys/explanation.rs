@@ -21,6 +21,10 @@ pub struct MissedOffsets {
 }
 
 impl MissedOffsets {
+    /// No hole hides a deletion.
+    pub(super) const NONE: MissedOffsets =
+        MissedOffsets { from: Offset::ZERO, retention_ms: -1, seen_end: None };
+
     /// How many of them lie between a record and `end`, where the copy has nothing. A hole is no
     /// older than the record before it. A tenth of the time is left for clocks that differ.
     fn count(self, previous: OwnRecord, end: Offset, now: TimestampMs) -> i64 {

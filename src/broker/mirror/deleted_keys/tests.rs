@@ -99,8 +99,14 @@ fn run(
 ) -> (Ending, usize) {
     let space = SortSpace::for_test(entries_max);
     let offsets = Offset::ZERO..end(&other(0));
-    let mut comparison =
-        KeyComparison::new(Reference::Source, Offset::ZERO, offsets, missed, space);
+    drive(KeyComparison::new(Reference::Source, Offset::ZERO, offsets, missed, space), own, other)
+}
+
+fn drive(
+    mut comparison: KeyComparison,
+    own: &mut Log,
+    other: impl Fn(usize) -> Log,
+) -> (Ending, usize) {
     let mut removed = Vec::new();
     let mut other_reads = 0;
     let mut own_reads = 0;
@@ -340,5 +346,32 @@ proptest! {
 
         prop_assert_eq!(table(&copy), values.clone());
         prop_assert_eq!(ending != Removed(vec![]), differs);
+    }
+}
+
+#[test]
+fn doubted_source_must_have_every_key_behind_the_last_shared_record() {
+    let cases = [
+        ("newer values", "abcd", "ab..cd", None),
+        ("a tombstone", "abcd", "ab..cD", None),
+        ("a deletion among the shared records", "abcd", ".b..cd", None),
+        ("a lost key", "abcd", "ab..ce", Some(3)),
+        ("a lost key before a hole", "abc..d", "ab....d", Some(2)),
+        ("a lost value", "abca", "ab..ce", Some(3)),
+        ("a lost tombstone", "abcA", "ab..ce", Some(3)),
+    ];
+
+    for (name, own, other, expected) in cases {
+        let other = log(other);
+        let comparison = KeyComparison::new(
+            Reference::DoubtedSource,
+            Offset::ZERO,
+            Offset::ZERO..end(&other),
+            MissedOffsets::default(),
+            SortSpace::for_test(100),
+        );
+        let (ending, _) = drive(comparison, &mut log(own), |_| other.clone());
+        let lost = if let Lost(offset) = ending { Some(offset) } else { None };
+        assert_eq!(lost, expected, "{name}");
     }
 }

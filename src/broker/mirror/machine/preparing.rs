@@ -279,6 +279,10 @@ fn truncate_to(
     limit: CommonPrefix,
     compared: CommonPrefix,
 ) -> TransitionOutcome {
+    if let Some(offset) = compared.lost_key.filter(|_| context.keeps_records()) {
+        return failed::permanently(context, Problem::KeysLostAtSource { offset: offset.0 });
+    }
+
     let to = truncation::point(limit, compared);
     let source_start = compared.source_start;
     let was_writable = context.lead.record.was_writable() && !context.row.has_diverged;

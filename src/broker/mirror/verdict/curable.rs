@@ -49,6 +49,7 @@ fn outlasts_retries(reason: &Problem) -> bool {
             | Problem::OldFormat
             | Problem::CopyOutdated
             | Problem::Diverged { .. }
+            | Problem::KeysLostAtSource { .. }
             | Problem::StartWouldRemoveRecords { .. }
             | Problem::MirrorLoop { .. }
             | Problem::NeverMirrored { .. }

@@ -5,13 +5,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use mirror::problem::Problem;
 use protocol::api::{ApiKey, Request, Response};
 use protocol::batch;
 use protocol::error_code::ErrorCode;
-use protocol::ids::Offset;
+use protocol::ids::{Offset, PartitionIndex};
 use protocol::messages::FetchRequest;
 use protocol::messages::fetch_response::PartitionData;
 use protocol::queries::EARLIEST_LOCAL_VERSION;
+use raft::{KeyRepair, MetadataRecord, MirrorKeyRepair};
 use tokio::time::sleep;
 
 use super::{
@@ -277,5 +279,40 @@ fn key_is_removed_if_the_compared_replica_still_has_its_value_and_its_tombstone(
         assert!(table(&pair.standby.leader(0).await.1).contains_key(&2));
         comparison.end(pair).await;
         assert!(!table(&pair.standby.leader(0).await.1).contains_key(&2));
+    });
+}
+
+/// Stores a loss, as an earlier release did if the source compacted during a comparison.
+async fn store_loss(pair: &Pair) {
+    let repair = KeyRepair { lost: Some(Offset(3)), ..partition(&pair.standby).key_repair };
+    let topic_id = pair.standby.topic_id().unwrap();
+    let record = MirrorKeyRepair { topic_id, partition: PartitionIndex(0), repair };
+    let consensus = pair.standby.brokers()[0].host.consensus().unwrap();
+    consensus.propose(vec![MetadataRecord::MirrorKeyRepair(record)]).await.unwrap();
+    watch("the loss", || partition(&pair.standby).key_repair.lost.is_some()).await;
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn stored_loss_ends_if_no_key_is_missing() {
+    pair::run(1, async |pair| {
+        let comparison = Comparison::begin(pair, Some(b"newer"), "1000").await;
+        store_loss(pair).await;
+        comparison.end(pair).await;
+        assert_keeps_keys(pair).await;
+    });
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn stored_loss_keeps_a_key_that_is_missing() {
+    pair::run(1, async |pair| {
+        let comparison = Comparison::begin(pair, None, "1000").await;
+        store_loss(pair).await;
+        comparison.source().first_chunk = FirstChunk::Served;
+
+        let lost = Some(Problem::KeysLostAtSource { offset: 3 });
+        pair.row("the loss", |row| row.reason.as_ref().map(Problem::decode) == lost).await;
+        assert!(table(&pair.standby.leader(0).await.1).contains_key(&2));
     });
 }

@@ -272,6 +272,7 @@ fn fit(
                 source_start: log.start,
                 end: log.end,
                 is_proven: true,
+                lost_key: None,
             })
             .into(),
             PreparingStep::Truncating { .. } => truncated.into(),

@@ -263,6 +263,7 @@ fn work_event(name: &str, words: &Words<'_>) -> MirrorEvent {
             source_end: words.offset("source-end"),
             end: words.offset("end"),
             is_proven: !words.has("unproven"),
+            lost_key: None,
         })
         .into(),
         "source-failed" => SourceEvent::Failed(words.source_error()).into(),

@@ -208,7 +208,7 @@ fn fault_of(row: &DescribedMirrorPartition, is_source_replaced: bool) -> Option<
     let loss = TopicLoss::decode(row.source_loss);
     let has_failed = row.state == MirroringState::Failed.name();
     let reason = row.reason.as_ref().filter(|_| has_failed).map(Problem::decode);
-    let has_diverged = matches!(reason, Some(Problem::Diverged { .. }));
+    let has_diverged = reason.as_ref().is_some_and(Problem::is_loss_of_records);
     // Without topic ids, a topic that was deleted and created again looks like a lost tail.
     let lacks_id = row.has_own_topic_id && row.source_topic_id.is_nil();
     let is_gone = loss.is_some_and(TopicLoss::is_gone)
