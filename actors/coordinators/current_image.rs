@@ -1,6 +1,7 @@
 //! Gives coordinators what they need to know of topics, groups, mirror partitions and features,
 //! from the node's current image.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coordinator::MirroredPartitions;
@@ -75,18 +76,16 @@ impl MirroredPartitions for CurrentImage {
             .is_some_and(|mirror| image.owns_group(mirror, group_id, origins.iter().copied()))
     }
 
-    fn keeps_offset(
+    fn kept_offsets(
         &self,
         group_id: &str,
-        id: TopicIdPartition,
+        partitions: &[TopicIdPartition],
         origins: &[(TopicIdPartition, OffsetOrigin)],
-    ) -> bool {
+    ) -> BTreeSet<TopicIdPartition> {
         if origins.is_empty() {
-            return false;
+            return BTreeSet::new();
         }
-        let image = self.0.image();
-        mirror_of(&image, id.topic_id)
-            .is_some_and(|mirror| image.keeps_offset(mirror, group_id, id, origins))
+        self.0.image().kept_offsets(group_id, partitions, origins)
     }
 
     fn move_number(&self, group_id: &str, topic_id: TopicId) -> i32 {

@@ -2,6 +2,7 @@
 //! treats by name. A mirror exists as long as its configuration has a key, so this map says
 //! nothing about existence.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -290,19 +291,28 @@ impl MetadataImage {
         belongs_to_destination(self.group_move(mirror, group), &self.own_commits(mirror, origins))
     }
 
-    /// Whether a copy must not replace a group's offset in a partition. `origins` are those of the
-    /// group's offsets, with the later one last if a partition has two.
-    pub fn keeps_offset(
+    /// Those of the `partitions` in which a copy must not replace a group's offset. `origins` are
+    /// those of the group's offsets, with the later one last if a partition has two.
+    pub fn kept_offsets(
         &self,
-        mirror: &str,
         group: &str,
-        id: TopicIdPartition,
+        partitions: &[TopicIdPartition],
         origins: &[(TopicIdPartition, OffsetOrigin)],
-    ) -> bool {
-        let last_move = self.group_move(mirror, group);
-        let current = origins.iter().rev().find(|(other, _)| *other == id);
-        let stored = self.own_commits(mirror, origins.iter().copied());
-        keeps_offset(last_move, &stored, current.map(|(_, origin)| *origin))
+    ) -> BTreeSet<TopicIdPartition> {
+        let current: BTreeMap<TopicIdPartition, OffsetOrigin> = origins.iter().copied().collect();
+        let mut owners: BTreeMap<&MirrorName, bool> = BTreeMap::new();
+        let mut kept = BTreeSet::new();
+        for id in partitions {
+            let member = self.topics.by_id(id.topic_id).and_then(|topic| topic.mirror.as_ref());
+            let Some(mirror) = member.map(|member| &member.mirror) else { continue };
+            let is_own = *owners
+                .entry(mirror)
+                .or_insert_with(|| self.owns_group(mirror, group, origins.iter().copied()));
+            if keeps_offset(self.group_move(mirror, group), is_own, current.get(id).copied()) {
+                kept.insert(*id);
+            }
+        }
+        kept
     }
 
     /// The offsets that may be claims.

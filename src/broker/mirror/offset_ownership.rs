@@ -163,17 +163,13 @@ pub fn began_on_destination(origins: &[OffsetOrigin]) -> bool {
 
 /// Whether a copy must not replace the `current` offset of a group in one partition. A group that
 /// a command has moved takes over each position with its first commit there, so that it still gets
-/// those which it had left at the source.
+/// those which it had left at the source. `is_own` is the result of [`belongs_to_destination`].
 #[must_use]
-pub fn keeps_offset(
-    last_move: GroupMove,
-    stored: &[StoredOffset],
-    current: Option<OffsetOrigin>,
-) -> bool {
+pub fn keeps_offset(last_move: GroupMove, is_own: bool, current: Option<OffsetOrigin>) -> bool {
     if last_move.is_to_destination {
         current.is_some_and(|origin| !origin.is_copy())
     } else {
-        belongs_to_destination(last_move, stored)
+        is_own
     }
 }
 

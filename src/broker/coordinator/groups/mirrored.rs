@@ -7,6 +7,7 @@
 //! Each commit also stores its origin, by which a start and a backfill tell the progress that a
 //! group has made here from a copy.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use protocol::commit_metadata::CommitMove;
@@ -90,15 +91,15 @@ pub trait MirroredPartitions: StandbyMetadata + Debug + Send {
         false
     }
 
-    /// Whether a copy must not replace the group's offset in a partition, given the origins of
-    /// what clients have committed for the group.
-    fn keeps_offset(
+    /// Those of the `partitions` in which a copy must not replace the group's offset, given the
+    /// origins of what clients have committed for the group.
+    fn kept_offsets(
         &self,
         _group_id: &str,
-        _partition: TopicIdPartition,
+        _partitions: &[TopicIdPartition],
         _origins: &[(TopicIdPartition, OffsetOrigin)],
-    ) -> bool {
-        false
+    ) -> BTreeSet<TopicIdPartition> {
+        BTreeSet::new()
     }
 
     /// The number of the group's last move in the topic's mirror; 0 without one.

@@ -171,18 +171,18 @@ pub(super) fn check(
 /// its request.
 fn take_copies(cx: &Context<'_>, request: OffsetCommitRequest) -> PendingCommit {
     let group_id = &request.group_id;
-    let local = local_origins(cx, group_id);
+    let mut partitions = Vec::new();
     let mut outdated = BTreeSet::new();
     for topic in &request.topics {
         for copy in &topic.partitions {
             let id = partition_id(topic.topic_id, copy.partition_index);
-            if cx.mirrored.refuses_copy(group_id, id, copy.truncation)
-                || cx.mirrored.keeps_offset(group_id, id, &local)
-            {
+            partitions.push(id);
+            if cx.mirrored.refuses_copy(group_id, id, copy.truncation) {
                 outdated.insert(id);
             }
         }
     }
+    outdated.extend(cx.mirrored.kept_offsets(group_id, &partitions, &local_origins(cx, group_id)));
 
     let mut commit = take(cx, request, CommitSender::Mirror);
     commit.refuse(|id| outdated.contains(&id).then_some(ErrorCode::UnstableOffsetCommit));

@@ -284,7 +284,8 @@ impl Clusters {
         }
 
         let current = self.here.map(|(_, origin)| origin);
-        let is_kept = keeps_offset(self.last_move, self.stored().as_slice(), current);
+        let is_own = belongs_to_destination(self.last_move, self.stored().as_slice());
+        let is_kept = keeps_offset(self.last_move, is_own, current);
         if let Some(offset) = copy.offset.filter(|_| !is_kept) {
             if self.is_expected_here() && current.is_some_and(|origin| !origin.is_copy()) {
                 return Err("a copy has overwritten the owner's offset");
