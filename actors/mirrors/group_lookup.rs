@@ -108,11 +108,7 @@ async fn query(
     group: &str,
     is_share: bool,
 ) -> Result<SourceGroup, Error> {
-    let topics: BTreeMap<&str, TopicId> = image
-        .mirror_topics(mirror)
-        .filter(|topic| topic.is_running() && !image.is_gone_at_source(topic.id))
-        .map(|topic| (&*topic.name, topic.id))
-        .collect();
+    let topics = owners::running_topics(image, mirror);
     let is_wanted = |topic: &str| topics.contains_key(topic);
     let found = match fetch_group(client, group, is_share, &is_wanted).await? {
         Ok(found) => found,

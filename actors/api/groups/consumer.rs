@@ -37,16 +37,21 @@ async fn try_heartbeat(
     check_topics(context, request.subscribed_topic_names.iter().flatten())?;
     let names_topics =
         request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
-    if names_topics && request.member_epoch >= 0 {
-        Box::pin(check_ownership(context, &request)).await?;
-    }
+    let searched = if names_topics && request.member_epoch >= 0 {
+        Box::pin(check_ownership(context, &request)).await?
+    } else {
+        None
+    };
     let is_named_here = context.version < OWN_MEMBER_ID_VERSION;
     let fresh_id = is_named_here.then(|| context.broker.host.entropy.next_uuid());
     let client = client_identity(context);
     let mut heartbeat = ConsumerHeartbeat { request, client, fresh_id, matches: None };
     let mut response = send(context, heartbeat.clone()).await?;
     if let GroupResponse::ResolveRegex(regex) = response {
-        heartbeat.matches = Some(search(context, regex).await?);
+        heartbeat.matches = match searched {
+            Some(matches) if matches.regex == regex => Some(matches),
+            Some(_) | None => Some(search(context, regex).await?),
+        };
         response = send(context, heartbeat).await?;
     }
     match response {
@@ -56,24 +61,29 @@ async fn try_heartbeat(
 }
 
 /// Checks the topics of a heartbeat. A pattern counts only when its member joins, so that none
-/// fails because its pattern has begun to match a mirror's topic.
+/// fails because its pattern has begun to match a mirror's topic. Returns its matches, if it has
+/// searched for them.
 async fn check_ownership(
     context: &RequestContext,
     request: &ConsumerGroupHeartbeatRequest,
-) -> Result<(), GroupError> {
+) -> Result<Option<RegexMatches>, GroupError> {
     let group = &request.group_id;
     let kind = if request.member_epoch == 0 { JoinKind::New } else { JoinKind::Heartbeat };
     let mut topics = request.subscribed_topic_names.clone().unwrap_or_default();
 
+    let mut searched = None;
     if let Some(regex) = request.subscribed_topic_regex.clone().filter(|regex| !regex.is_empty()) {
         let host = &context.broker.host;
         if kind == JoinKind::Heartbeat || !host.copied_groups.is_selected(&host.image(), group) {
-            return Ok(());
+            return Ok(None);
         }
-        topics.extend(search(context, regex).await?.topics);
+        let matches = search(context, regex).await?;
+        topics.extend(matches.topics.iter().cloned());
+        searched = Some(matches);
     }
     joins::check(context, Join { group, member_id: &request.member_id, kind, topics: &topics })
-        .await
+        .await?;
+    Ok(searched)
 }
 
 async fn search(context: &RequestContext, regex: String) -> Result<RegexMatches, GroupError> {

@@ -135,9 +135,7 @@ fn refused_before_stop(
     status: &TopicStatus,
     now: TimestampMs,
 ) -> Option<Problem> {
-    let stopped_at =
-        topic.partitions.values().map(|partition| partition.history.stopped_at).max()?;
-    let is_recent = topic.is_read_only() || now.0 - stopped_at.0 < REFUSAL_SHOWN_MS;
+    let is_recent = topic.is_read_only() || now.0 - topic.last_stop_time().0 < REFUSAL_SHOWN_MS;
     let groups = status.groups_on_trial.iter();
     let groups = groups
         .filter(|group| is_recent && !image.group_move(&mirror.name, group).is_to_destination);

@@ -134,11 +134,7 @@ pub(in crate::mirrors) async fn compare(
 ) -> Result<(Vec<GroupComparison>, BTreeSet<String>), Error> {
     let image = context.host.image();
     let mirror = context.mirror();
-    let topics = image.mirror_topics(mirror);
-    let topics: BTreeMap<&str, TopicId> = topics
-        .filter(|topic| topic.is_running() && !image.is_gone_at_source(topic.id))
-        .map(|topic| (&*topic.name, topic.id))
-        .collect();
+    let topics = running_topics(&image, mirror);
     let source = Box::pin(read_source(context, &image, &topics, names)).await?;
 
     let listed = local_groups(context, &image).await?;
@@ -174,6 +170,18 @@ pub(in crate::mirrors) async fn compare(
     join_errors(errors)?;
 
     Ok((comparisons, source.shares))
+}
+
+/// The topics in which the source still has offsets that count, by name.
+pub(in crate::mirrors) fn running_topics<'a>(
+    image: &'a MetadataImage,
+    mirror: &'a str,
+) -> BTreeMap<&'a str, TopicId> {
+    image
+        .mirror_topics(mirror)
+        .filter(|topic| topic.is_running() && !image.is_gone_at_source(topic.id))
+        .map(|topic| (&*topic.name, topic.id))
+        .collect()
 }
 
 async fn read_source(

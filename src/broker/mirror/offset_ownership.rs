@@ -179,6 +179,8 @@ pub struct Judgement {
     pub ruling: Ruling,
     /// Whether the commit is a claim, and not provisional.
     pub is_claim: bool,
+    /// Whether the source has said that it has the group.
+    pub is_shown: bool,
 }
 
 /// Rules on a client's commit, reset or deletion for a group that the mirror's patterns select.
@@ -195,11 +197,14 @@ pub fn rule(
     stored: &[StoredOffset],
     last: Option<Ruling>,
 ) -> Judgement {
-    use SourceGroup::{Absent, Hidden, Present, Silent};
-
-    let is_absent = matches!(stage, CopyStage::Copying(Absent) | CopyStage::Moving(Absent));
-    if is_absent || belongs_to_destination(last_move, stored) {
-        return Judgement { ruling: Ruling::Accept, is_claim: true };
+    let (source, is_moving) = match stage {
+        CopyStage::Copying(source) => (source, false),
+        CopyStage::Moving(source) => (source, true),
+        CopyStage::Stopping => (SourceGroup::Silent, true),
+    };
+    let is_shown = source == SourceGroup::Present;
+    if source == SourceGroup::Absent || belongs_to_destination(last_move, stored) {
+        return Judgement { ruling: Ruling::Accept, is_claim: true, is_shown };
     }
 
     let mut running = stored.iter().filter(|offset| offset.phase != OffsetPhase::Stopped);
@@ -209,16 +214,14 @@ pub fn rule(
         running.any(|offset| offset.is_local() && offset.origin.move_number == last_move.number);
     let is_copied = (has_copies && !runs_here) || last.is_some_and(|last| last != Ruling::Accept);
 
-    let ruling = match stage {
-        CopyStage::Copying(Present) => Ruling::Refuse,
-        CopyStage::Moving(Present) => Ruling::Retry,
-        _ if !is_copied => Ruling::Accept,
-        CopyStage::Copying(Hidden) => Ruling::Refuse,
-        CopyStage::Copying(Absent | Silent)
-        | CopyStage::Moving(Absent | Hidden | Silent)
-        | CopyStage::Stopping => Ruling::Retry,
+    let ruling = if !is_shown && !is_copied {
+        Ruling::Accept
+    } else if is_moving || source == SourceGroup::Silent {
+        Ruling::Retry
+    } else {
+        Ruling::Refuse
     };
-    Judgement { ruling, is_claim: false }
+    Judgement { ruling, is_claim: false, is_shown }
 }
 
 /// What the destination knows of a consumer that wants to join a group.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use mirror::offset_ownership::{Applicant, Ruling, SourceGroup, rule_on_join};
+use mirror::offset_ownership::{Applicant, Ruling, rule_on_join};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicIdPartition};
 use raft::MetadataImage;
@@ -11,7 +11,6 @@ use raft::MetadataImage;
 use super::{Requester, partitions_of, register_consumer, remove_member};
 use crate::api::groups::GroupError;
 use crate::host::copied_groups::{ConsumerId, JoinObjection};
-use crate::mirrors::group_lookup::find_group;
 use crate::request::context::RequestContext;
 
 /// For how long a consumer goes on waiting after the source has returned, or a drain has ended. A
@@ -110,7 +109,7 @@ async fn rule(context: &RequestContext, join: &Join<'_>) -> Result<Ruling, Error
         .collect();
     if applicant == Applicant::New
         && rule_on_join(applicant, &commits) == Ruling::Refuse
-        && !Box::pin(is_shown_by_source(context, join, partitions[0].topic_id)).await
+        && !is_shown_by_source(context, join.group, partitions[0].topic_id)
     {
         commits.fill(Ruling::Retry);
     }
@@ -127,15 +126,14 @@ async fn rule(context: &RequestContext, join: &Join<'_>) -> Result<Ruling, Error
 
 /// Commits are also refused if the source rejects the mirror's login or hides the group. That may
 /// be the very failure for which the consumers have moved, so they must not be turned away.
-async fn is_shown_by_source(context: &RequestContext, join: &Join<'_>, topic: TopicId) -> bool {
-    let broker = &context.broker;
-    let image = broker.host.image();
+fn is_shown_by_source(context: &RequestContext, group: &str, topic: TopicId) -> bool {
+    let host = &context.broker.host;
+    let image = host.image();
     let member = image.topics.by_id(topic).and_then(|topic| topic.mirror.as_ref());
-    let Some(handle) = member.and_then(|member| broker.mirrors.get(&member.mirror)) else {
-        return false;
-    };
-    let is_share = join.kind == JoinKind::NewShare;
-    find_group(&broker.host, &handle, join.group, is_share).await == SourceGroup::Present
+    let last =
+        member.and_then(|member| host.copied_groups.last_ruling(&image, group, &member.mirror));
+    // A ruling is forgotten when the mirror copies the group, which the source has then shown.
+    last.is_none_or(|(_, judgement)| judgement.is_shown)
 }
 
 /// Extends the refusal of a connection to a member id. A classic consumer that is given this id is
