@@ -164,7 +164,8 @@ pub async fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGr
     let client = client_identity(context);
     let fresh_id = context.broker.host.entropy.next_uuid();
     let api_version = context.version;
-    let topics = topics_of_join(&request);
+    let is_checked = joins::may_object(context, &group_id, &member_id);
+    let topics = if is_checked { topics_of_join(&request) } else { Vec::new() };
     let command = GroupCommand::JoinGroup { request, api_version, client, fresh_id };
     let timeout = rebalance_timeout + delay + REBALANCE_SLACK;
 
@@ -175,8 +176,7 @@ pub async fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGr
         Ok(()) => call_for_member(context, &group_id, command, timeout).await,
         // The consumer gets its refusal when it comes back with the id.
         Err(error) if error.code == Ruling::Refuse.code() && takes_member_id => {
-            member_id = format!("refused-{fresh_id}");
-            joins::refuse_member_id(context, &group_id, &member_id);
+            member_id = joins::refused_member_id(context, &group_id, fresh_id);
             Err(ErrorCode::MemberIdRequired)
         }
         Err(error) => Err(error.code),

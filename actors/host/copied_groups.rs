@@ -283,12 +283,24 @@ impl CopiedGroups {
     ) -> Option<(TimestampMs, JoinObjection)> {
         let key = (group.to_owned(), consumer.clone());
         let (time, objection) = self.join_objections.lock().0.get(&key).cloned()?;
+        self.still_applies(image, group, &objection).then_some((time, objection))
+    }
 
+    /// Whether the group has not moved since the objection.
+    pub(crate) fn still_applies(
+        &self,
+        image: &Arc<MetadataImage>,
+        group: &str,
+        objection: &JoinObjection,
+    ) -> bool {
         let mirror = &objection.mirror;
-        let has_moved = image.mirror_exists(mirror)
-            && (!self.is_selected_by(image, mirror, group)
-                || image.group_move(mirror, group).number != objection.move_number);
-        (!has_moved).then_some((time, objection))
+        !image.mirror_exists(mirror)
+            || (self.is_selected_by(image, mirror, group)
+                && image.group_move(mirror, group).number == objection.move_number)
+    }
+
+    pub(crate) fn has_join_objections(&self) -> bool {
+        !self.join_objections.lock().0.is_empty()
     }
 
     /// Forgets that a consumer was refused in some topics.

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use mirror::offset_ownership::{Applicant, Ruling, rule_on_join};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicIdPartition};
-use raft::MetadataImage;
+use raft::{MetadataImage, MirrorName};
+use uuid::Uuid;
 
 use super::{Requester, partitions_of, register_consumer, remove_member};
 use crate::api::groups::GroupError;
@@ -16,6 +17,8 @@ use crate::request::context::RequestContext;
 /// For how long a consumer goes on waiting after the source has returned, or a drain has ended. A
 /// source that is failing often comes back for a moment.
 const WAIT_TIMEOUT_MS: i64 = 60_000;
+
+const REFUSED_PREFIX: &str = "refused-";
 
 const REFUSAL_MESSAGE: &str = "This group belongs to the source of a mirror. Use another \
     group.id for a trial, or move the group with kafka-mirrors --stop --groups. If its topics \
@@ -42,6 +45,18 @@ pub(in crate::api::groups) enum JoinKind {
     Rejoin,
     /// A member's heartbeat that names its topics. It keeps its partitions until it is removed.
     Heartbeat,
+}
+
+/// Whether [`check`] can object to this consumer, whatever it subscribes to.
+pub(in crate::api::groups) fn may_object(
+    context: &RequestContext,
+    group: &str,
+    member_id: &str,
+) -> bool {
+    let host = &context.broker.host;
+    host.copied_groups.is_selected(&host.image(), group)
+        || host.copied_groups.has_join_objections()
+        || member_id.starts_with(REFUSED_PREFIX)
 }
 
 /// Checks a join. Most name no topic that has ever been mirrored, and cost no more than that.
@@ -82,7 +97,11 @@ async fn rule(context: &RequestContext, join: &Join<'_>) -> Result<Ruling, Error
 
     let partitions = partitions_of(&image, join.topics.iter().map(String::as_str));
     let topics: BTreeSet<TopicId> = partitions.iter().map(|id| id.topic_id).collect();
-    let earlier = copied_groups.join_objection(&image, join.group, &consumer);
+    let earlier = copied_groups.join_objection(&image, join.group, &consumer).or_else(|| {
+        let refusal = refusal_in(&image, join.member_id)?;
+        let applies = copied_groups.still_applies(&image, join.group, &refusal);
+        applies.then(|| (host.clock.now(), refusal))
+    });
     let earlier = earlier.filter(|(_, objection)| !objection.topics.is_disjoint(&topics));
     let applicant = match &earlier {
         Some((_, objection)) if objection.ruling == Ruling::Refuse => Applicant::Refused,
@@ -136,15 +155,33 @@ fn is_shown_by_source(context: &RequestContext, group: &str, topic: TopicId) -> 
     last.is_none_or(|(_, judgement)| judgement.is_shown)
 }
 
-/// Extends the refusal of a connection to a member id. A classic consumer that is given this id is
-/// recognised after it has reconnected.
-pub(in crate::api::groups) fn refuse_member_id(context: &RequestContext, group: &str, id: &str) {
+/// The member id for a classic consumer whose connection was refused. The consumer repeats it in
+/// each join, so it carries the refusal to any later coordinator: it names one of the topics, and
+/// the number of the group's last move.
+pub(in crate::api::groups) fn refused_member_id(
+    context: &RequestContext,
+    group: &str,
+    fresh_id: Uuid,
+) -> String {
     let host = &context.broker.host;
     let refusal = register_consumer(context)
         .and_then(|consumer| host.copied_groups.join_objection(&host.image(), group, &consumer));
-    let objection = refusal.map(|(_, objection)| objection);
-    let member = ConsumerId::Member(id.to_owned());
-    host.copied_groups.record_join(group, &member, objection, host.clock.now());
+    let cause = refusal.and_then(|(_, objection)| {
+        Some(format!("{}.{}.", objection.topics.first()?.0, objection.move_number))
+    });
+    format!("{REFUSED_PREFIX}{}{fresh_id}", cause.unwrap_or_default())
+}
+
+/// The refusal in a member id from [`refused_member_id`].
+fn refusal_in(image: &MetadataImage, member_id: &str) -> Option<JoinObjection> {
+    let mut parts = member_id.strip_prefix(REFUSED_PREFIX)?.split('.');
+    let topic = TopicId(Uuid::parse_str(parts.next()?).ok()?);
+    let move_number = parts.next()?.parse().ok()?;
+    let member = image.topics.by_id(topic)?.mirror.as_ref();
+    // A refusal outlasts its mirror.
+    let mirror = member.map_or_else(|| MirrorName::from(""), |member| member.mirror.clone());
+    let topics = BTreeSet::from([topic]);
+    Some(JoinObjection { ruling: Ruling::Refuse, topics, mirror, move_number })
 }
 
 fn are_all_copies(image: &MetadataImage, partitions: &[TopicIdPartition]) -> bool {
