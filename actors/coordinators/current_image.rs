@@ -19,7 +19,7 @@ use crate::runtime::clock::wire_millis;
 #[derive(Debug)]
 pub(super) struct CurrentImage(pub(super) Arc<Host>);
 
-fn mirror_of(image: &MetadataImage, topic_id: TopicId) -> Option<&MirrorName> {
+pub(super) fn mirror_of(image: &MetadataImage, topic_id: TopicId) -> Option<&MirrorName> {
     Some(&image.topics.by_id(topic_id)?.mirror.as_ref()?.mirror)
 }
 

@@ -13,8 +13,9 @@ use protocol::offset_origin::OffsetOrigin;
 use raft::MetadataImage;
 use tokio::time::Instant;
 
+use super::current_image::mirror_of;
 use super::{ShardId, ShardKind, Shards, locate};
-use crate::host::leader_client;
+use crate::host::{Host, leader_client};
 use crate::runtime::retries::Retries;
 
 const RETRIES: Retries = Retries::doubling_ms(5, 200);
@@ -51,7 +52,7 @@ pub async fn call(shards: &Shards, key: &ShareKey, operation: ShareOperation) ->
             Some(node) => {
                 let is_still_coordinator =
                     |image: &MetadataImage| coordinator_of(image, key) == Some(node);
-                let request = to_request(key, &operation);
+                let request = to_request(key, &operation, claimed_move(host, key).unwrap_or(-1));
                 let response =
                     leader_client::call(host, node, request, timeout, is_still_coordinator);
                 response.await.ok().and_then(from_response)
@@ -122,8 +123,32 @@ fn coordinator_of(image: &MetadataImage, key: &ShareKey) -> Option<NodeId> {
     locate::leader(image, ShardId { kind: ShardKind::Share, partition })
 }
 
+/// The node that serves a share group asks a mirror's source about it, but the share coordinator
+/// stores the claim. So the answer goes with each change of the state.
+fn claimed_move(host: &Host, key: &ShareKey) -> Option<i32> {
+    let image = host.image();
+    let mirror = mirror_of(&image, key.id().topic_id)?;
+    host.copied_groups.own_claim(&image, &key.group, mirror, host.clock.now())
+}
+
+/// Lets this node's coordinators store the claim that has come with a change, if there is one.
+pub(crate) fn accept_claim(shards: &Shards, key: &ShareKey, claimed_move: i32) {
+    let host = &shards.host;
+    let image = host.image();
+    if claimed_move >= 0
+        && let Some(mirror) = mirror_of(&image, key.id().topic_id)
+    {
+        host.copied_groups.record_relayed_claim(
+            &key.group,
+            mirror,
+            claimed_move,
+            host.clock.now(),
+        );
+    }
+}
+
 /// The request that runs an operation on another node.
-fn to_request(key: &ShareKey, operation: &ShareOperation) -> Request {
+fn to_request(key: &ShareKey, operation: &ShareOperation, claimed_move: i32) -> Request {
     // Builds a request with one topic and one partition, and sets these fields of the partition.
     macro_rules! request {
         ($message:ident { $($field:ident: $value:expr),* }) => {{
@@ -143,7 +168,8 @@ fn to_request(key: &ShareKey, operation: &ShareOperation) -> Request {
         ShareOperation::Initialize { state_epoch, start_offset } => {
             request!(InitializeShareGroupStateRequest {
                 state_epoch: *state_epoch,
-                start_offset: *start_offset
+                start_offset: *start_offset,
+                claimed_move: claimed_move
             })
         }
         ShareOperation::Copy { state_epoch, start_offset, is_raised, truncation } => {
@@ -166,6 +192,7 @@ fn to_request(key: &ShareKey, operation: &ShareOperation) -> Request {
             leader_epoch: change.leader_epoch,
             start_offset: change.start_offset,
             delivery_complete_count: change.complete_count,
+            claimed_move: claimed_move,
             state_batches: state_batches!(change.batches => write_share_group_state_request)
         }),
         ShareOperation::Summarize => {

@@ -53,6 +53,9 @@ pub(crate) struct CopiedGroups {
     selections: ArcSwap<(Weak<MetadataImage>, Arc<Selections>)>,
     /// The last ruling for a group, by mirror, with the number of the group's last move before it.
     rulings: Mutex<Recent<(String, MirrorName), (Judgement, i32)>>,
+    /// The claims that came with the state of share groups, whose coordinators rule on nothing.
+    /// They are never passed on, or two nodes could keep one alive.
+    relayed_claims: Mutex<Recent<(String, MirrorName), i32>>,
     /// A partition of each group's last refusal, and when it had last been stopped before that.
     refused_groups: Mutex<Recent<String, (TopicIdPartition, Option<TimestampMs>)>>,
     /// The topics in which a consumer got a final refusal, by group and consumer.
@@ -83,6 +86,7 @@ impl CopiedGroups {
             neighbours,
             selections: ArcSwap::default(),
             rulings: Mutex::new(Recent(BTreeMap::new())),
+            relayed_claims: Mutex::new(Recent(BTreeMap::new())),
             refused_groups: Mutex::new(Recent(BTreeMap::new())),
             refused_consumers: Mutex::new(Recent(BTreeMap::new())),
             join_objections: Mutex::new(Recent(BTreeMap::new())),
@@ -167,7 +171,21 @@ impl CopiedGroups {
         (move_number == image.group_move(mirror, group).number).then_some((time, judgement))
     }
 
-    /// Whether this node has just found that the group belongs here, or that the source lacks it.
+    /// If this node has just found that the group belongs here, or that the source lacks it, the
+    /// number of the group's last move.
+    pub(crate) fn own_claim(
+        &self,
+        image: &MetadataImage,
+        group: &str,
+        mirror: &MirrorName,
+        now: TimestampMs,
+    ) -> Option<i32> {
+        let (time, judgement) = self.last_ruling(image, group, mirror)?;
+        (judgement.is_claim && now.0 - time.0 < CLAIM_MS)
+            .then(|| image.group_move(mirror, group).number)
+    }
+
+    /// Whether this node or another has just found that.
     pub(crate) fn may_claim(
         &self,
         image: &MetadataImage,
@@ -175,8 +193,30 @@ impl CopiedGroups {
         mirror: &MirrorName,
         now: TimestampMs,
     ) -> bool {
-        let last = self.last_ruling(image, group, mirror);
-        last.is_some_and(|(time, judgement)| judgement.is_claim && now.0 - time.0 < CLAIM_MS)
+        if self.own_claim(image, group, mirror, now).is_some() {
+            return true;
+        }
+        let key = (group.to_owned(), mirror.clone());
+        self.relayed_claims.lock().0.get(&key).is_some_and(|&(time, move_number)| {
+            now.0 - time.0 < CLAIM_MS && move_number == image.group_move(mirror, group).number
+        })
+    }
+
+    /// Remembers another node's [`CopiedGroups::own_claim`].
+    pub(crate) fn record_relayed_claim(
+        &self,
+        group: &str,
+        mirror: &MirrorName,
+        move_number: i32,
+        now: TimestampMs,
+    ) {
+        if group.len() <= ID_BYTES_MAX {
+            self.relayed_claims.lock().insert(
+                (group.to_owned(), mirror.clone()),
+                now,
+                move_number,
+            );
+        }
     }
 
     pub(crate) fn record_ruling(

@@ -29,9 +29,11 @@ async fn run_all(
 
 /// Defines a handler. The first closure turns a partition of the request into an operation. The
 /// second lists the fields of that partition's result, given the state after the operation.
+/// `claim` names the field of a change that can make its group this cluster's.
 macro_rules! handler {
     (
         $name:ident($request:ident) -> $response:ident,
+        $(claim: $claim:ident,)?
         |$requested:ident| $operation:expr,
         |$state:ident| { $($field:ident: $value:expr),* }
     ) => {
@@ -43,6 +45,7 @@ macro_rules! handler {
                     let topic_id = topic.topic_id;
                     let partition = $requested.partition;
                     let key = ShareKey { group: Arc::clone(&group), topic_id, partition };
+                    $(share_states::accept_claim(shards, &key, $requested.$claim);)?
                     operations.push((key, $operation));
                 }
             }
@@ -67,6 +70,7 @@ macro_rules! handler {
 
 handler! {
     initialize(InitializeShareGroupStateRequest) -> InitializeShareGroupStateResponse,
+    claim: claimed_move,
     |requested| ShareOperation::initialize(requested),
     |_state| {}
 }
@@ -86,6 +90,7 @@ handler! {
 
 handler! {
     write(WriteShareGroupStateRequest) -> WriteShareGroupStateResponse,
+    claim: claimed_move,
     |requested| ShareOperation::Write(ShareState {
         state_epoch: requested.state_epoch,
         leader_epoch: requested.leader_epoch,

@@ -139,6 +139,7 @@ impl ShareGroup {
             is_copy: false,
             is_raised: false,
             truncation: -1,
+            claimed_move: -1,
         });
         InitializeStateData { topic_id, partitions: partitions.collect() }
     }
