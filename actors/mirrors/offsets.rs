@@ -15,6 +15,7 @@ pub(super) mod expiry_state;
 pub(super) mod group_parts;
 pub(super) mod group_settings;
 pub(super) mod groups;
+pub(crate) mod left_behind;
 mod metadata;
 pub(super) mod origins;
 pub(super) mod own_groups;

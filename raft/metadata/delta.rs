@@ -116,6 +116,9 @@ impl MetadataDelta {
             MetadataRecord::MirrorGroupMove(r) => {
                 self.mirrors.insert(r.mirror.clone());
             }
+            MetadataRecord::MirrorLeftBehind(r) => {
+                self.mirrors.insert(r.mirror.clone());
+            }
             MetadataRecord::MirrorHold(r) => {
                 self.mirrors.insert(r.mirror.clone());
             }

@@ -137,6 +137,7 @@ impl MetadataImage {
             MetadataRecord::MirrorOffsetsCopied(r) => self.last_known.replay_offset_copy(r),
             MetadataRecord::MirrorHold(r) => self.replay_mirror_hold(r),
             MetadataRecord::MirrorGroupMove(r) => self.replay_group_move(r),
+            MetadataRecord::MirrorLeftBehind(r) => self.replay_left_behind(r),
             MetadataRecord::MirrorStoppedPatterns(r) => self.replay_stopped_patterns(r),
             MetadataRecord::MirrorStatus(r) => self.replay_mirror_status(r),
             MetadataRecord::Scram(r) => self.scram.replay(r),

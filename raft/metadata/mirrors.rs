@@ -15,6 +15,7 @@ pub(crate) mod exclusions;
 pub(crate) mod history;
 mod hold;
 mod key_repair;
+mod left_behind;
 pub(crate) mod loss;
 mod moves;
 pub(crate) mod patterns;

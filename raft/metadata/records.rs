@@ -19,8 +19,8 @@ pub use mirror_history::{
     KeyRepair, MirrorHistory, MirrorKeyRepair, MirrorPartitionHistory, Truncation,
 };
 pub use mirror_status::{
-    MirrorGroupMove, MirrorHold, MirrorOffsetsCopied, MirrorPolicyChange, MirrorSourceEnd,
-    MirrorSourceTopicId, MirrorStatus, MirrorStoppedPatterns, MirrorTopicLoss,
+    MirrorGroupMove, MirrorHold, MirrorLeftBehind, MirrorOffsetsCopied, MirrorPolicyChange,
+    MirrorSourceEnd, MirrorSourceTopicId, MirrorStatus, MirrorStoppedPatterns, MirrorTopicLoss,
     MirrorTopicReturned, SourceEnd,
 };
 pub use mirror_stop::{Failover, MirrorStop};
@@ -98,6 +98,8 @@ pub enum MetadataRecord {
     MirrorHold(MirrorHold),
     /// A command has moved a group between a mirror's two clusters.
     MirrorGroupMove(MirrorGroupMove),
+    /// What a mirror's source has of a group that belongs to the destination.
+    MirrorLeftBehind(MirrorLeftBehind),
     /// A topic's loss at the source.
     MirrorTopicLoss(MirrorTopicLoss),
     /// The change of a topic's cleanup policy that waits for the deletion delay.

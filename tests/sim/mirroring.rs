@@ -21,6 +21,7 @@ mod lost_tail;
 mod model;
 mod moving_clients;
 mod offset_expiry;
+mod own_groups;
 mod processing;
 mod slow_link;
 mod story;

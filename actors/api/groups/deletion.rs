@@ -134,7 +134,7 @@ fn merged(parts: Vec<OffsetDeleteResponseTopic>) -> Vec<OffsetDeleteResponseTopi
 }
 
 /// Takes the offsets that a mirror's source owns out of the request, and returns their part of
-/// the response.
+/// the response. Prepares the deletion of the others.
 ///
 /// # Errors
 /// The request must be repeated. Clients retry only the error of the whole request.
@@ -151,7 +151,19 @@ async fn take_owned(
         return Err(Ruling::Retry.code());
     }
 
-    Ok(take_refused(&image, request, |id| objections.get(&id?).map(|ruling| ruling.code())))
+    let refused =
+        take_refused(&image, request, |id| objections.get(&id?).map(|ruling| ruling.code()));
+
+    let mut deleted = Vec::new();
+    for topic in &request.topics {
+        let Some(topic_id) = image.topics.id_of(&topic.name) else { continue };
+        deleted.extend(topic.partitions.iter().map(|requested| TopicIdPartition {
+            topic_id,
+            partition: PartitionIndex(requested.partition_index),
+        }));
+    }
+    ownership::prepare_deletion(context, &request.group_id, deleted).await?;
+    Ok(refused)
 }
 
 /// Takes the partitions for which `error_of` has a code out of the request, and returns their part

@@ -25,6 +25,7 @@ use super::{CALL_TIMEOUT, GroupError, call_coordinator};
 use crate::coordinators::share_states;
 use crate::host::copied_groups::ConsumerId;
 use crate::mirrors::group_lookup::find_group;
+use crate::mirrors::offsets::left_behind::record_deletion;
 use crate::request::context::RequestContext;
 
 /// For how long a ruling is used again, so that a busy client does not burden the source.
@@ -150,6 +151,20 @@ pub(super) async fn check_deletion(
 
     let partitions = committed_origins(context, group).await?.into_keys().collect();
     check_all(context, group, Requester::Outsider, partitions).await
+}
+
+/// Makes sure that no mirror copies the offsets of a moved group again that are about to be
+/// deleted.
+///
+/// # Errors
+/// The controller has not recorded that, so the request must be repeated.
+pub(super) async fn prepare_deletion(
+    context: &RequestContext,
+    group: &str,
+    partitions: Vec<TopicIdPartition>,
+) -> Result<(), ErrorCode> {
+    let is_recorded = Box::pin(record_deletion(&context.broker.host, group, partitions)).await;
+    if is_recorded { Ok(()) } else { Err(Ruling::Retry.code()) }
 }
 
 /// The consumer that has sent a commit, if it is one. A commit without a member id may also be a

@@ -295,7 +295,9 @@ async fn try_delete(
 
     let names = request.topics.iter().map(|topic| topic.topic_name.as_str());
     let partitions = ownership::partitions_of(&context.broker.host.image(), names);
-    ownership::check_all(context, &request.group_id, Requester::ShareOutsider, partitions).await?;
+    let group = &request.group_id;
+    ownership::check_all(context, group, Requester::ShareOutsider, partitions.clone()).await?;
+    ownership::prepare_deletion(context, group, partitions).await?;
 
     let ids = request.topics.iter().map(|topic| find(context, &topic.topic_name).id).collect();
     let command = ShareCommand::DeleteOffsets(ids);

@@ -53,8 +53,8 @@ pub(super) async fn commit(
 
         let offsets = batch.iter().map(|name| ((*name).clone(), groups[*name].clone())).collect();
         let mut offsets = guard.without_overtaken(offsets, &stored);
-        let own = &mut committed.own_groups;
-        owners::remove_own(context, guard.image_before_read(), &mut offsets, &stored, shares, own);
+        let image = guard.image_before_read();
+        owners::remove_own(context, image, &mut offsets, &stored, shares, &mut committed).await;
         commit_batch(context, guard, &offsets, &stored, shares, release, &mut committed).await;
     }
     committed

@@ -15,7 +15,7 @@ use super::commit::commit;
 use super::groups::{self, ReadPurpose, SourceGroups};
 use super::rounds::{self, Release};
 use super::stored::{self, Committed};
-use super::{behind_start, group_settings, paused, waits};
+use super::{behind_start, group_settings, left_behind, paused, waits};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::{Error, join_errors};
 use crate::mirrors::guard::OffsetGuard;
@@ -101,6 +101,8 @@ async fn copy(
     rounds::note_groups_at_log_start(context, topics, &committed, has_all_groups);
     if has_all_groups && committed.errors.is_empty() {
         context.shared.syncs.own_groups.lock().clone_from(&committed.own_groups);
+        let found = &committed.own_groups;
+        Box::pin(left_behind::record_clashes(&context.host, context.mirror(), found)).await;
     }
     if has_all_groups {
         record_vanished_groups(context, &source, &partitions).await;

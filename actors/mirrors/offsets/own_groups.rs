@@ -1,10 +1,10 @@
 //! What a mirror's coordinator remembers of the groups that belong to this cluster. `owners.rs`
-//! finds them.
+//! finds them, and `left_behind.rs` stores what must outlast it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::problem::{List, Problem};
-use protocol::ids::{TopicId, TopicIdPartition};
+use protocol::ids::TopicId;
 use raft::MetadataImage;
 
 /// The groups that the source has offsets of, although they belong to this cluster.
@@ -15,18 +15,6 @@ pub(in crate::mirrors) struct OwnGroups {
     /// Those whose name is in use on both clusters: the number of their last move, and the topics
     /// in which they have run at the source.
     pub(super) clashing: BTreeMap<String, (i32, BTreeSet<TopicId>)>,
-    /// What the groups that a command has moved have left at the source.
-    pub(super) left_behind: BTreeMap<String, LeftBehind>,
-}
-
-/// A group's offsets at the source, as this broker first read them after the group's move.
-#[derive(Clone, Debug, Default)]
-pub(super) struct LeftBehind {
-    pub(super) move_number: i32,
-    pub(super) offsets: BTreeMap<TopicIdPartition, i64>,
-    /// The partitions in which it had no offset here then, until it has got the source's. No other
-    /// offset of the group is copied.
-    pub(super) gaps: BTreeSet<TopicIdPartition>,
 }
 
 impl OwnGroups {
@@ -41,7 +29,10 @@ impl OwnGroups {
         let moved = List::abbreviated(moved).non_empty();
 
         let is_copied = |id: TopicId| image.topics.by_id(id).is_some_and(|one| one.is_running());
-        let clash = self.clash(image, mirror, is_copied);
+        // A new coordinator has only the stored clashes until it has read the source.
+        let mut clashes = image.group_clashes(mirror);
+        clashes.extend(self.current_clashes(image, mirror));
+        let clash = name_clashes(clashes, is_copied);
         clash.into_iter().chain(moved.map(|groups| Problem::GroupsMoved { groups })).collect()
     }
 
@@ -52,11 +43,27 @@ impl OwnGroups {
         mirror: &str,
         is_selected: impl Fn(TopicId) -> bool,
     ) -> Option<Problem> {
-        let clashing = self.clashing.iter().filter(|(group, (move_number, topics))| {
-            image.group_move(mirror, group).number == *move_number
-                && topics.iter().any(|id| is_selected(*id))
-        });
-        let groups = List::abbreviated(clashing.map(|(group, _)| group.clone())).non_empty()?;
-        Some(Problem::GroupsClash { groups })
+        name_clashes(self.current_clashes(image, mirror), is_selected)
     }
+
+    /// The topics of the clashes that no move has settled since, by group.
+    pub(super) fn current_clashes(
+        &self,
+        image: &MetadataImage,
+        mirror: &str,
+    ) -> BTreeMap<String, BTreeSet<TopicId>> {
+        let current = self.clashing.iter().filter(|(group, (move_number, _))| {
+            image.group_move(mirror, group).number == *move_number
+        });
+        current.map(|(group, (_, topics))| (group.clone(), topics.clone())).collect()
+    }
+}
+
+fn name_clashes(
+    mut clashes: BTreeMap<String, BTreeSet<TopicId>>,
+    is_selected: impl Fn(TopicId) -> bool,
+) -> Option<Problem> {
+    clashes.retain(|_, topics| topics.iter().any(|id| is_selected(*id)));
+    let groups = List::abbreviated(clashes.into_keys()).non_empty()?;
+    Some(Problem::GroupsClash { groups })
 }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use config::MirrorConfig;
+use mirror::offset_ownership::left_behind::LeftOffset;
 use mirror::offset_ownership::{began_on_destination, is_clash};
 use protocol::ids::{TopicId, TopicIdPartition};
 use protocol::messages::move_mirror_groups_response::GroupComparison;
@@ -11,32 +12,33 @@ use protocol::offset_origin::OffsetOrigin;
 use raft::MetadataImage;
 
 use super::groups::{self, GroupOffsets, ReadPurpose, SourceGroups, SourceOffset};
-use super::own_groups::{LeftBehind, OwnGroups};
+use super::left_behind::{self, LeftOffsets};
 use super::rewinds::local_groups;
-use super::stored::{GROUPS_PER_READ, GroupQuery, LocalReader, StoredOffsets};
+use super::stored::{Committed, GROUPS_PER_READ, GroupQuery, LocalReader, StoredOffsets};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::{Error, join_errors};
 use crate::mirrors::source::{CallError, SOURCE_TIMEOUT, check_cluster};
 
-/// Takes out of the source's groups what belongs to this cluster, and adds the groups to `own`.
-pub(super) fn remove_own(
+/// Takes out of the source's groups what belongs to this cluster, and notes it in `committed`.
+pub(super) async fn remove_own(
     context: &MirrorContext,
     image_before_read: &MetadataImage,
     groups: &mut GroupOffsets,
     stored: &StoredOffsets,
     shares: &BTreeSet<String>,
-    own: &mut OwnGroups,
+    committed: &mut Committed,
 ) {
     let image = context.host.image();
     let mirror = context.mirror();
-    let syncs = &context.shared.syncs;
+    let own = &mut committed.own_groups;
+    let mut moved = Vec::new();
 
     groups.retain(|group, offsets| {
         if !image.owns_group(mirror, group, stored.origins.of(group)) {
             return true;
         }
         for id in offsets.keys() {
-            syncs.offset_changes.lock().forget_group(*id, group);
+            context.shared.syncs.offset_changes.lock().forget_group(*id, group);
         }
         let last_move = image.group_move(mirror, group);
         // Beside a mirror that is not guarded, applications run on both clusters on purpose.
@@ -51,15 +53,17 @@ pub(super) fn remove_own(
                 is_clash(stored.origins.get(group, **id), commit.offset, is_share)
             });
             clashing.extend(differing.map(|(id, _)| id.topic_id));
-        } else if !is_share && !has_begun_here(group, stored) {
+        } else if stored.offsets.contains_key(group) && !has_begun_here(group, stored) {
+            let found = found_offsets(image_before_read, mirror, group, offsets, stored);
             // A share group's start offsets also follow the source's retention.
-            let earlier = syncs.own_groups.lock().left_behind.get(group).cloned();
-            let earlier = earlier.filter(|left| left.move_number == last_move.number);
-            let first = LeftBehind { move_number: last_move.number, ..LeftBehind::default() };
-            let mut left = earlier.unwrap_or(first);
-            clashing = compare_with_left_behind(&mut left, group, offsets, stored);
-            offsets.retain(|id, _| left.gaps.contains(id));
-            own.left_behind.insert(group.clone(), left);
+            let changed = found.iter().filter(|(id, later)| {
+                let first = left_behind::stored(&image, mirror, group, **id);
+                !is_share && first.is_some_and(|first| first.has_changed(**later))
+            });
+            clashing.extend(changed.map(|(id, _)| id.topic_id));
+            offsets.retain(|id, _| found.get(id).is_some_and(|left| left.is_gap));
+            let move_number = last_move.number;
+            moved.push(LeftOffsets { group: group.clone(), move_number, offsets: found });
             if clashing.is_empty() {
                 return !offsets.is_empty();
             }
@@ -72,32 +76,43 @@ pub(super) fn remove_own(
         }
         false
     });
+
+    // A gap is filled in steps, so it must be recorded before the first.
+    Box::pin(left_behind::record_offsets(&context.host, mirror, &moved)).await;
+    let image = context.host.image();
+    for LeftOffsets { group, .. } in &moved {
+        let Some(gaps) = groups.get_mut(group) else { continue };
+        gaps.retain(|id, _| {
+            let left = left_behind::stored(&image, mirror, group, *id);
+            if left.is_none() {
+                committed.incomplete.insert(*id);
+            }
+            left.is_some_and(|left| left.is_gap)
+        });
+    }
 }
 
-/// Updates what a moved group has left at the source, and returns the topics in which it has run
-/// there since.
-fn compare_with_left_behind(
-    left: &mut LeftBehind,
+/// A moved group's offsets at the source now, and which of them it is still to get.
+fn found_offsets(
+    image_before_read: &MetadataImage,
+    mirror: &str,
     group: &str,
     offsets: &BTreeMap<TopicIdPartition, SourceOffset>,
     stored: &StoredOffsets,
-) -> BTreeSet<TopicId> {
+) -> BTreeMap<TopicIdPartition, LeftOffset> {
     // A group that has no offsets at all may have been deleted here on purpose.
     let exists = stored.offsets.get(group).is_some_and(|here| !here.is_empty());
-    let mut changed = BTreeSet::new();
-    for (id, commit) in offsets {
+    let found = offsets.iter().map(|(id, commit)| {
         let origin = stored.origins.get(group, *id);
-        if origin.is_none() && !left.offsets.contains_key(id) {
-            left.gaps.insert(*id);
-        }
-        if !exists || stored.has(group, *id, commit) || !origin.is_none_or(OffsetOrigin::is_copy) {
-            left.gaps.remove(id);
-        }
-        if *left.offsets.entry(*id).or_insert(commit.offset) != commit.offset {
-            changed.insert(id.topic_id);
-        }
-    }
-    changed
+        let known = left_behind::stored(&stored.image, mirror, group, *id);
+        let is_gap = exists
+            && known.map_or(origin.is_none(), |known| known.is_gap)
+            && origin.is_none_or(OffsetOrigin::is_copy)
+            && !stored.has(group, *id, commit);
+        let ownership_number = image_before_read.ownership_number(group, *id);
+        (*id, LeftOffset { offset: commit.offset, ownership_number, is_gap })
+    });
+    found.collect()
 }
 
 fn has_begun_here(group: &str, stored: &StoredOffsets) -> bool {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use mirror::loss::TopicLoss;
+use mirror::offset_ownership::left_behind::LeftBehind;
 use mirror::offset_ownership::{
     GroupMove, OffsetPhase, StoredOffset, belongs_to_destination, keeps_offset,
 };
@@ -18,9 +19,9 @@ use super::{MetadataImage, Site, TopicImage};
 use crate::metadata::error::Error;
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
-    DeletedMirrorTopics, Listing, MirrorClientsRedirected, MirrorGroupMove, MirrorHold,
-    MirrorSourceClusterId, MirrorSourceTopicId, MirrorStatus, MirrorStoppedPatterns,
-    MirrorTopicListing, MirrorTopicLoss, ResourceKind,
+    DeletedMirrorTopics, Listing, MetadataRecord, MirrorClientsRedirected, MirrorGroupMove,
+    MirrorHold, MirrorLeftBehind, MirrorSourceClusterId, MirrorSourceTopicId, MirrorStatus,
+    MirrorStoppedPatterns, MirrorTopicListing, MirrorTopicLoss, ResourceKind,
 };
 
 /// The mirrors with data beyond their configuration.
@@ -50,6 +51,8 @@ pub struct MirrorImage {
     pub has_hold: bool,
     /// The last move of each group that a command has ever moved.
     pub group_moves: OrdMap<String, GroupMove>,
+    /// What the source has of the groups that belong to this cluster.
+    pub left_behind: OrdMap<String, Arc<LeftBehind>>,
     /// When it was protected.
     pub timeline: Timeline,
     /// Its last comparison with the source, as JSON.
@@ -57,16 +60,35 @@ pub struct MirrorImage {
 }
 
 impl MirrorImage {
-    pub(super) fn group_move_records(
+    /// The moves come first, because each clears some of what its group has left behind.
+    pub(super) fn group_records(
         &self,
         mirror: &MirrorName,
-    ) -> impl Iterator<Item = MirrorGroupMove> {
-        self.group_moves.iter().map(move |(group, last)| MirrorGroupMove {
-            mirror: mirror.clone(),
-            group: group.clone(),
-            number: last.number,
-            is_to_destination: last.is_to_destination,
-        })
+    ) -> impl Iterator<Item = MetadataRecord> {
+        let moves = self.group_moves.iter().map(move |(group, last)| {
+            MetadataRecord::MirrorGroupMove(MirrorGroupMove {
+                mirror: mirror.clone(),
+                group: group.clone(),
+                number: last.number,
+                is_to_destination: last.is_to_destination,
+            })
+        });
+        moves.chain(self.left_behind.iter().map(move |(group, left)| {
+            MetadataRecord::MirrorLeftBehind(MirrorLeftBehind {
+                mirror: mirror.clone(),
+                group: group.clone(),
+                left: LeftBehind::clone(left),
+            })
+        }))
+    }
+
+    /// An empty entry is removed, because it says nothing.
+    fn set_left_behind(&mut self, group: &str, left: LeftBehind) {
+        if left == LeftBehind::default() {
+            self.left_behind.remove(group);
+        } else {
+            self.left_behind.insert(group.to_owned(), Arc::new(left));
+        }
     }
 }
 
@@ -248,6 +270,19 @@ impl MetadataImage {
         moves.filter(|(_, last)| last.is_to_destination).map(|(group, _)| group.clone()).collect()
     }
 
+    /// What the source has of a group that belongs to this cluster.
+    pub fn left_behind(&self, mirror: &str, group: &str) -> Option<&LeftBehind> {
+        self.mirrors.get(mirror)?.left_behind.get(group).map(|left| &**left)
+    }
+
+    /// The groups whose name is known to be in use on both clusters, and in which topics.
+    pub fn group_clashes(&self, mirror: &str) -> BTreeMap<String, BTreeSet<TopicId>> {
+        let all = self.mirrors.get(mirror).into_iter().flat_map(|image| image.left_behind.iter());
+        all.filter(|(_, left)| !left.clashing.is_empty())
+            .map(|(group, left)| (group.clone(), left.clashing.clone()))
+            .collect()
+    }
+
     /// The number under which a mirror reads a group's offset in a partition.
     pub fn ownership_number(&self, group: &str, id: TopicIdPartition) -> i32 {
         let partition = self.topics.partition(id);
@@ -365,6 +400,17 @@ impl MetadataImage {
             GroupMove { number: record.number, is_to_destination: record.is_to_destination };
         self.mirrors.update(&record.mirror, |mirror| {
             mirror.group_moves.insert(record.group.clone(), last);
+
+            // A move settles a clash, and deleted offsets stay deleted until the group returns.
+            let left = mirror.left_behind.get(&record.group).filter(|_| last.is_to_destination);
+            let offsets = left.map(|left| left.offsets.clone()).unwrap_or_default();
+            mirror.set_left_behind(&record.group, LeftBehind { offsets, ..LeftBehind::default() });
+        });
+    }
+
+    pub(super) fn replay_left_behind(&mut self, record: &MirrorLeftBehind) {
+        self.mirrors.update(&record.mirror, |mirror| {
+            mirror.set_left_behind(&record.group, record.left.clone());
         });
     }
 

@@ -172,6 +172,7 @@ impl<'a> PolicyScope<'a> {
             | MetadataRecord::MirrorGroupMove(_)
             | MetadataRecord::MirrorHold(_)
             | MetadataRecord::MirrorKeyRepair(_)
+            | MetadataRecord::MirrorLeftBehind(_)
             | MetadataRecord::MirrorOffsetsCopied(_)
             | MetadataRecord::MirrorPartitionHistory(_)
             | MetadataRecord::MirrorPartitionStarted(_)

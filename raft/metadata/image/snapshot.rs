@@ -86,7 +86,7 @@ impl MetadataImage {
                     patterns: image.stopped_patterns.clone(),
                 }));
             }
-            records.extend(image.group_move_records(mirror).map(MetadataRecord::MirrorGroupMove));
+            records.extend(image.group_records(mirror));
             if image.has_hold {
                 let record = MirrorHold { mirror: mirror.clone(), is_held: true };
                 records.push(MetadataRecord::MirrorHold(record));

@@ -45,6 +45,9 @@ fn status_records(
     if !request.policy_changes.is_empty() || !request.returned_topics.is_empty() {
         return super::moves::move_records(image, &mirror, request);
     }
+    if !request.left_groups.is_empty() || !request.group_clashes.is_empty() {
+        return super::left_behind::records(image, &mirror, request);
+    }
     if !request.losses.is_empty() {
         return image.loss_records(&mirror, &request.losses);
     }

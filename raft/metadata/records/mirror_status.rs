@@ -1,6 +1,7 @@
 //! Metadata records that store a mirror's internal state, and what is known about its source.
 
 use mirror::deletion::PolicyChange;
+use mirror::offset_ownership::left_behind::LeftBehind;
 use mirror::protection::Timeline;
 use protocol::ids::{Offset, TimestampMs, TopicId, TopicIdPartition};
 use serde::{Deserialize, Serialize};
@@ -50,6 +51,14 @@ pub struct MirrorGroupMove {
     /// Counts the group's moves in this mirror.
     pub number: i32,
     pub is_to_destination: bool,
+}
+
+/// Replaces what is known of a group of the destination at the source. Needs level 3.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorLeftBehind {
+    pub mirror: MirrorName,
+    pub group: String,
+    pub left: LeftBehind,
 }
 
 /// The patterns that stops have removed from `mirror.topics.include`, and that no start has added

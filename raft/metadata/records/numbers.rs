@@ -46,6 +46,7 @@ numbered!(MetadataRecord {
     80 => MirrorSourceEnd(record),
     81 => MirrorOffsetsCopied(record),
     85 => MirrorGroupMove(record),
+    86 => MirrorLeftBehind(record),
     82 => MirrorDenial(record),
     83 => KeptDenials(record),
     88 => MirrorPolicyChange(record),

@@ -1,6 +1,7 @@
 //! The bytes of every record, pinned: a difference here is a new format.
 
 use bincode::Options;
+use mirror::offset_ownership::left_behind::{LeftBehind, LeftOffset};
 use mirror::standby::positions::{Point, Translation};
 use protocol::ids::{Offset, TimestampMs, TopicIdPartition};
 
@@ -114,6 +115,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             number: 1,
             is_to_destination: true,
         }),
+        left_behind(&mirror, topic_id),
         MetadataRecord::MirrorTopicLoss(MirrorTopicLoss { topic_id, loss: 3 }),
         MetadataRecord::MirrorPolicyChange(MirrorPolicyChange {
             topic_id,
@@ -356,6 +358,14 @@ fn record_bytes_stay_what_they_are() {
         text.push_str(&format!("{name} {}\n", hex(&bytes)));
     }
     crate::GOLDEN.check("record_bytes_v1.txt", &text);
+}
+
+fn left_behind(mirror: &MirrorName, topic_id: TopicId) -> MetadataRecord {
+    let id = TopicIdPartition { topic_id, partition: PartitionIndex(2) };
+    let offset = LeftOffset { offset: 9, ownership_number: 1, is_gap: true };
+    let left = LeftBehind { offsets: [(id, offset)].into(), clashing: [topic_id].into() };
+    let group = "g".to_owned();
+    MetadataRecord::MirrorLeftBehind(MirrorLeftBehind { mirror: mirror.clone(), group, left })
 }
 
 #[test]

@@ -14,6 +14,8 @@
 //! of a stopped topic, if the source has the group then. All this needs level 3 of
 //! `heliograph.version`; below it, every commit is provisional.
 
+pub mod left_behind;
+
 use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;
 use protocol::offset_origin::OffsetOrigin;

@@ -238,7 +238,7 @@ fn depends_on_log(operation: &ShareOperation) -> bool {
     }
 }
 
-/// Whether a copy may have been read before a stop or a move, or the group belongs here. This
+/// Whether a copy may have been read before a stop or a move, or the offset is this cluster's. This
 /// node's metadata can lack a stop after which the partition's leader has already stored progress,
 /// but the stop raises the leader epoch.
 fn is_outdated_copy(
@@ -251,9 +251,11 @@ fn is_outdated_copy(
     let has_later_progress = stored
         .zip(mirrored.leader_epoch(key.id()))
         .is_some_and(|(stored, known)| !stored.origin.is_copy() && stored.leader_epoch > known.0);
-    let origin = stored.map(|stored| (key.id(), stored.origin));
+    // A member's join leaves a state without a start offset, which is no progress.
+    let started = stored.filter(|stored| stored.deliveries.start() >= 0);
+    let origin = started.map(|stored| (key.id(), stored.origin));
     has_later_progress
-        || mirrored.owns_group(&key.group, key.id().topic_id, origin.as_slice())
+        || !mirrored.kept_offsets(&key.group, &[key.id()], origin.as_slice()).is_empty()
         || mirrored.refuses_copy(&key.group, key.id(), *truncation)
 }
 
