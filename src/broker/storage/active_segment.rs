@@ -8,13 +8,14 @@ use protocol::batch::{BatchHeader, crc32c};
 use protocol::ids::{Offset, TimestampMs};
 
 use crate::config::LogConfig;
-use crate::disk::DiskFile;
+use crate::disk::{DiskFile, ReadMode};
 use crate::error::{Error, FileOperation};
 use crate::hard_links;
 use crate::log_sync::sync_if_there;
 use crate::offset_index::{self, relative_offset};
 use crate::open_files::Files;
 use crate::pending_write::{Chunk, PendingWrite, write_chunks};
+use crate::scan::Scan;
 use crate::segment::{Indexes, Segment, SegmentFile, create_empty_transaction_index};
 use crate::summary::{BatchExtent, IndexChecksums, Summary};
 use crate::time_index::{self, TimeEntry};
@@ -38,7 +39,8 @@ pub(crate) struct ActiveSegment {
     last_batch: Option<(Offset, u64)>,
     /// The largest timestamp so far.
     largest: TimeEntry,
-    /// The first batch's largest timestamp, from which `segment.ms` counts.
+    /// The largest timestamp of the first batch of records, from which `segment.ms` counts. A
+    /// control batch has this broker's time, and would keep a segment of older records open.
     first_timestamp: Option<TimestampMs>,
     /// How many entries of each index are in its file.
     persisted: Persisted,
@@ -53,6 +55,11 @@ pub(crate) struct ActiveSegment {
     jitter_seed: u32,
     /// Whether the file is known to belong to this log alone. No seed links an active segment.
     is_unshared: bool,
+}
+
+/// Whether `segment.ms` can count from this batch.
+fn begins_age(header: &BatchHeader) -> bool {
+    !header.is_control() && header.max_timestamp >= TimestampMs(0)
 }
 
 #[derive(Clone, Copy, Default)]
@@ -93,9 +100,8 @@ impl ActiveSegment {
 
     /// Continues a segment at `position`. The batches below are indexed, and their index entries
     /// are in the files. [`Self::end_with`] must follow.
-    pub(crate) fn resume(&mut self, position: u64, first_timestamp: Option<TimestampMs>) {
+    pub(crate) fn resume(&mut self, position: u64) {
         self.bytes = position;
-        self.first_timestamp = first_timestamp;
         let (persisted, largest) = self.segment.change_indexes(|indexes| {
             let persisted =
                 Persisted { offsets: indexes.offsets.len(), times: indexes.times.len() };
@@ -154,6 +160,11 @@ impl ActiveSegment {
             return true;
         }
 
+        // Among records with old timestamps, each transaction's marker would begin a segment.
+        if header.is_control() {
+            return false;
+        }
+
         let clock =
             if header.max_timestamp >= TimestampMs(0) { header.max_timestamp } else { now };
         let waited = self.first_timestamp.map_or(0, |first| clock.0.saturating_sub(first.0));
@@ -201,7 +212,7 @@ impl ActiveSegment {
     pub(crate) fn note_batch(&mut self, header: &BatchHeader, config: &LogConfig) {
         let size = crate::scan::size_of_batch(header);
         self.raise_largest(header);
-        if self.first_timestamp.is_none() && header.max_timestamp >= TimestampMs(0) {
+        if self.first_timestamp.is_none() && begins_age(header) {
             self.first_timestamp = Some(header.max_timestamp);
         }
 
@@ -509,9 +520,18 @@ impl ActiveSegment {
         }
     }
 
-    /// Sets the timestamp from which `segment.ms` counts.
-    pub(crate) fn set_first_timestamp(&mut self, first: Option<TimestampMs>) {
-        self.first_timestamp = first.filter(|first| *first >= TimestampMs(0));
+    /// Reads the timestamp from which `segment.ms` counts, once the segment was resumed or
+    /// truncated.
+    pub(crate) fn read_first_timestamp(&mut self, files: &Files) -> Result<(), Error> {
+        let end = self.segment.bytes();
+        let mut scan = Scan::headers(&self.segment, files, 0, end, ReadMode::MayBlock);
+        let mut found = scan.next()?;
+        while found.as_ref().is_some_and(|found| found.header.is_control()) {
+            found = scan.next_whole()?;
+        }
+        let header = found.map(|found| found.header);
+        self.first_timestamp = header.filter(begins_age).map(|header| header.max_timestamp);
+        Ok(())
     }
 
     /// Sets how many bytes of batches there are since the last index entry.

@@ -18,7 +18,7 @@ pub enum TimestampKind {
 pub struct LogConfig {
     /// `segment.bytes`: the segment rolls before it would exceed this size.
     pub segment_bytes: u32,
-    /// `segment.ms`: the segment rolls when a batch is this much newer than its first one.
+    /// `segment.ms`: the segment rolls when a batch is this much newer than its first records.
     pub segment_ms: i64,
     /// `segment.jitter.ms`: segments roll up to this much earlier, so that many logs do not roll
     /// at once.

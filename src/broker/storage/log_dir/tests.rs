@@ -306,6 +306,34 @@ fn segments_roll_by_batch_time() {
 }
 
 #[test]
+fn control_batch_does_not_keep_a_segment_of_older_records_open() {
+    let bench = Bench::new();
+    let lease = bench.lease_with(LogConfig { segment_ms: 100, ..LogConfig::default() });
+    let reset = control::mirror_pid_reset("a source", TimestampMs(9_000));
+    bench.append(&lease, LogAppend { origin: Origin::Coordinator, ..client(reset) }).unwrap();
+    for timestamp in [1_000, 1_100] {
+        bench.produce(&lease, records(1, timestamp).build()).unwrap();
+    }
+    bench.truncate(&lease, 2).unwrap();
+    bench.produce(&lease, records(1, 1_101).build()).unwrap();
+
+    let bases: Vec<_> = lease.view.segments().iter().map(|segment| segment.base).collect();
+    assert_eq!(bases, [Offset(0), Offset(2)]);
+}
+
+#[test]
+fn control_batches_among_older_records_roll_no_segment() {
+    let bench = Bench::new();
+    let lease = bench.lease_with(LogConfig { segment_ms: 100, ..LogConfig::default() });
+    for timestamp in [1_000, 1_001, 1_002] {
+        bench.produce(&lease, records(1, timestamp).build()).unwrap();
+        let reset = control::mirror_pid_reset("a source", TimestampMs(9_000));
+        bench.append(&lease, LogAppend { origin: Origin::Coordinator, ..client(reset) }).unwrap();
+    }
+    assert_eq!(lease.view.segments().len(), 1);
+}
+
+#[test]
 fn reads_stop_at_their_bound() {
     let bench = Bench::new();
     let lease = bench.lease_with(LogConfig::default());

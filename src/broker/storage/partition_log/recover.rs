@@ -533,7 +533,8 @@ impl Walk<'_> {
                 let segment = Segment::new(self.dir, base, bytes, largest, Some(indexes));
                 segment.set_summary(summary);
                 let mut active = ActiveSegment::over(segment);
-                active.resume(bytes, self.first_timestamp(&active.segment)?);
+                active.resume(bytes);
+                active.read_first_timestamp(self.files)?;
                 active.set_bytes_since_entry(bytes - from);
                 active
             }
@@ -566,12 +567,6 @@ impl Walk<'_> {
             active.create_indexes(self.files, self.dir)?;
         }
         Ok(active)
-    }
-
-    fn first_timestamp(&self, segment: &Segment) -> Result<Option<TimestampMs>, Error> {
-        let end = segment.bytes();
-        let mut scan = Scan::headers(segment, self.files, 0, end, ReadMode::MayBlock);
-        Ok(scan.next()?.map(|found| found.header.max_timestamp))
     }
 
     fn size_of(&self, base: Offset) -> Result<u64, Error> {

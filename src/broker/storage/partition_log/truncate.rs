@@ -244,7 +244,7 @@ impl PartitionLog {
             segment.with_indexes(&self.files, ReadMode::MayBlock, |indexes| indexes.clone())?;
         segment.activate(indexes);
         let mut active = ActiveSegment::over(Arc::clone(segment));
-        active.resume(segment.bytes(), None);
+        active.resume(segment.bytes());
         self.active = active;
         Ok(())
     }
@@ -253,9 +253,7 @@ impl PartitionLog {
     fn refresh_active(&mut self) -> Result<(), Error> {
         let segment = Arc::clone(&self.active.segment);
         let end = segment.bytes();
-        let mut scan = Scan::headers(&segment, &self.files, 0, end, ReadMode::MayBlock);
-        let first = scan.next()?.map(|found| found.header.max_timestamp);
-        self.active.set_first_timestamp(first);
+        self.active.read_first_timestamp(&self.files)?;
         let from = segment.with_indexes(&self.files, ReadMode::MayBlock, |indexes| {
             indexes.offsets.last().map_or(0, |entry| u64::from(entry.position))
         })?;
