@@ -106,21 +106,22 @@ impl StopObservation {
     }
 }
 
-/// Whether these topics had a plain stop before the drain of another topic began. That drain only
+/// Whether these topics were stopped before the drain of another topic began. That drain only
 /// notes that their source is ahead, and must do the same when it is repeated. The partitions of
-/// one stop have slightly different times, but a drain lasts for a quiet period.
+/// one stop have slightly different times, but a drain lasts for a quiet period. A topic that was
+/// only slower in the same drain has not heard from the source since.
 pub(super) fn precede_a_drain(topics: &[String], rows: &[PartitionRow]) -> bool {
     let earlier = rows.iter().filter(|row| topics.contains(&row.topic));
-    if earlier.clone().any(|row| row.stop.is_complete) {
-        return false;
-    }
+    let were_drained = earlier.clone().any(|row| row.stop.is_complete);
     let Some(stopped_ms) = earlier.filter_map(|row| row.stop.failover.time_ms).max() else {
         return false;
     };
     let is_drained_later = |row: &PartitionRow| {
         let since =
             row.stop.failover.time_ms.and_then(|time| u64::try_from(time - stopped_ms).ok());
-        row.stop.is_complete && since.map(Duration::from_millis) >= Some(QUIET_PERIOD_MIN)
+        row.stop.is_complete
+            && since.map(Duration::from_millis) >= Some(QUIET_PERIOD_MIN)
+            && (!were_drained || row.source.heard_ms > Some(stopped_ms))
     };
     rows.chunk_by(|a, b| a.topic == b.topic).any(|topic| topic.iter().all(is_drained_later))
 }
