@@ -43,6 +43,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Time limits for a check, and for one that copies the offsets first.
 const CHECK_TIMEOUT_MS: i32 = 10_000;
 const COPY_TIMEOUT_MS: i32 = 30_000;
+/// How long a fetch gets to bring a new log start. A copy that protects older records, or whose
+/// source does not tell it, never follows.
+const DELETION_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The interval between progress reports: the minimum after a change, otherwise the maximum.
 const REPORT_PERIOD_MIN: Duration = Duration::from_secs(1);
 const REPORT_PERIOD_MAX: Duration = Duration::from_secs(10);
@@ -238,6 +241,8 @@ struct Drain {
     written: BTreeMap<(String, i32), Instant>,
     /// When each group was last seen to commit or have members.
     used: BTreeMap<String, Instant>,
+    /// When a log start was last seen to move.
+    deleted_at: Option<Instant>,
 }
 
 impl Drain {
@@ -269,8 +274,10 @@ impl Drain {
                 written_at.is_some_and(|time| is_recent(*time, period(row)))
             }
         };
+        let awaits_deletions = is_recent(self.deleted_at.unwrap_or(first_at), DELETION_WAIT_MAX);
         let mut active = active_partitions(status, rows, |at_source, at_destination| {
-            match &at_destination.forwarding {
+            let is_behind = awaits_deletions && has_unfetched_deletion(at_source, at_destination);
+            let activity = match &at_destination.forwarding {
                 Some(_) if is_written(at_destination) => Some(PartitionActivity::WrittenDirectly),
                 Some(forwarding) if is_within(forwarding.observed_ms, period(at_destination)) => {
                     Some(PartitionActivity::NewLeader)
@@ -280,7 +287,8 @@ impl Drain {
                 // The last copy of offsets lets it catch up, and waits for that.
                 None if at_destination.is_offset_topic => source_activity(at_source),
                 None => copy_activity(at_source, at_destination),
-            }
+            };
+            activity.or(is_behind.then_some(PartitionActivity::Behind))
         });
         let writers = running().flat_map(|row| standby::direct_writers(row, period(row)));
         let writers: BTreeSet<_> = writers.collect();
@@ -324,8 +332,8 @@ impl Drain {
         notes
     }
 
-    /// Records the writes and commits since the previous response. Returns the time at which the
-    /// first response arrived.
+    /// Records the writes, deletions and commits since the previous response. Returns the time at
+    /// which the first response arrived.
     fn record_changes(&mut self, status: &SourceStatus, now: Instant) -> Instant {
         let (last, first_at) = self.last.take().unwrap_or_else(|| (status.clone(), now));
         let before = ends(&last);
@@ -333,6 +341,9 @@ impl Drain {
             if before.get(&key) != Some(&end) {
                 self.written.insert((key.0.to_owned(), key.1), now);
             }
+        }
+        if start_sum(status) != start_sum(&last) {
+            self.deleted_at = Some(now);
         }
         let before: BTreeMap<_, _> =
             last.groups.iter().map(|group| (&group.group_id, group)).collect();
@@ -434,6 +445,23 @@ fn copy_activity(
     source_activity(at_source)
         .or((at_destination.destination.high_watermark != Some(at_source.high_watermark))
             .then_some(PartitionActivity::Behind))
+}
+
+fn start_sum(status: &SourceStatus) -> i128 {
+    status.partitions.iter().map(|partition| i128::from(partition.log_start_offset)).sum()
+}
+
+/// Whether the source has deleted records that the copy has neither deleted nor noted as delayed.
+/// The stop would keep them.
+fn has_unfetched_deletion(
+    at_source: &SourcePartitionStatus,
+    at_destination: &PartitionRow,
+) -> bool {
+    let log = &at_destination.destination;
+    let delayed = log.delayed_deletion.as_ref().map_or(0, |delayed| delayed.records);
+    let missing = log.gaps.as_ref().map_or(0, |gaps| gaps.offsets);
+    let deleted_end = log.end_offset.unwrap_or(0).min(at_source.log_start_offset);
+    log.start_offset.is_some_and(|start| start + delayed + missing < deleted_end)
 }
 
 /// Why a partition that no longer grows is not final at the source.

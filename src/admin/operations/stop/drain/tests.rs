@@ -63,6 +63,18 @@ fn writes_and_commits_restart_the_quiet_period() {
 }
 
 #[test]
+fn deletion_at_the_source_is_awaited_until_the_copy_knows_of_it() {
+    let unfetched = active_after(|status, _| status.partitions[0].log_start_offset = 5);
+    assert_eq!(unfetched[2], [partition(0, PartitionActivity::Behind)]);
+    let fetched = active_after(|status, at_destination| {
+        status.partitions[0].log_start_offset = 5;
+        at_destination.destination.start_offset = Some(2);
+        at_destination.destination.delayed_deletion.get_or_insert_default().records = 3;
+    });
+    assert_eq!(fetched[2], []);
+}
+
+#[test]
 fn drain_fails_at_once_only_if_the_unknown_minimum_isr_is_denied() {
     let refusal = |is_min_isr_denied| {
         let partitions = vec![SourcePartitionStatus {
