@@ -1,7 +1,7 @@
 //! Tracks how long each copied offset has been missing at the source. The time is
 //! stored with the offset, so that it survives restarts, and the group's coordinator expires the
 //! offset when it reaches `offsets.retention.minutes`. A drain asks about such offsets, and can
-//! remove them at once.
+//! remove them at once. That includes the start offsets of share groups, which never expire.
 //!
 //! Kafka's lists silently leave out forbidden groups and topics, and the groups of a broker that
 //! is down. So an offset counts as missing only if its topic is visible, and its group's
@@ -14,6 +14,7 @@ use config::MirrorConfig;
 use mirror::patterns::TopicPatterns;
 use mirror::problem::Problem;
 use net::Client;
+use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicIdPartition};
 use protocol::messages::OffsetCommitRequest;
@@ -28,10 +29,11 @@ use super::expiry_state::{Expiry, MissingOffsets};
 use super::groups::{GroupOffsets, ReadPurpose};
 use super::origins::Origins;
 use super::stored::{self, Committed, GROUPS_PER_READ, GroupQuery, LocalReader};
-use super::{groups, rewinds};
+use super::{groups, rewinds, share_groups};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::{Error, join_errors};
 use crate::mirrors::guard::{self, ChangePermit};
+use crate::mirrors::source::SOURCE_TIMEOUT;
 use crate::mirrors::source::allowance::Allowance;
 use crate::mirrors::source::scan::MetadataScan;
 use crate::mirrors::sync_status::OffsetSyncReason;
@@ -41,6 +43,13 @@ const CHECKS_PER_RETENTION: u32 = 100;
 
 /// The origins of copied offsets, by group.
 pub(in crate::mirrors) type Copies = BTreeMap<String, BTreeMap<TopicIdPartition, OffsetOrigin>>;
+
+/// The groups that a comparison covers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Committing,
+    Share,
+}
 
 /// Records that the source is reachable, and checks the copied offsets if that is due.
 pub(in crate::mirrors) async fn sync(
@@ -104,7 +113,7 @@ async fn check(
     let mut findings = Findings::default();
     let visit =
         |copies: Copies, at_source: &GroupOffsets| findings.add(&copies, at_source, previous);
-    let errors = compare(context, config, scan, &|_| true, visit).await?;
+    let errors = compare(context, config, scan, Kind::Committing, &|_| true, visit).await?;
     let mut results = Committed { errors, ..Committed::default() };
 
     // If nothing is missing, every new count is zero, and that needs no permit.
@@ -136,6 +145,21 @@ pub(in crate::mirrors) async fn deleted(
     scan: &MetadataScan,
     is_selected: &(dyn Fn(&str) -> bool + Sync),
 ) -> Result<Copies, Error> {
+    let mut all = Copies::new();
+    for kind in [Kind::Committing, Kind::Share] {
+        all.extend(Box::pin(deleted_of(context, config, scan, kind, is_selected)).await?);
+    }
+    Ok(all)
+}
+
+/// A share group's start offsets can only be deleted for a whole topic.
+async fn deleted_of(
+    context: &MirrorContext,
+    config: &MirrorConfig,
+    scan: &MetadataScan,
+    kind: Kind,
+    is_selected: &(dyn Fn(&str) -> bool + Sync),
+) -> Result<Copies, Error> {
     let included = TopicPatterns::new(&config.groups_include, &config.groups_exclude)?;
     let mut deleted = Copies::new();
     let mut unknown: Vec<Error> = Vec::new();
@@ -149,13 +173,16 @@ pub(in crate::mirrors) async fn deleted(
                 unknown.push(Problem::ItemRefused { item: group, message }.into());
                 continue;
             };
-            origins.retain(|id, _| !source_offsets.contains_key(id));
+            origins.retain(|id, _| match kind {
+                Kind::Committing => !source_offsets.contains_key(id),
+                Kind::Share => source_offsets.keys().all(|other| other.topic_id != id.topic_id),
+            });
             if !origins.is_empty() {
                 deleted.insert(group, origins);
             }
         }
     };
-    let errors = compare(context, config, scan, is_selected, visit).await?;
+    let errors = compare(context, config, scan, kind, is_selected, visit).await?;
     join_errors([errors, unknown].concat())?;
     Ok(deleted)
 }
@@ -172,14 +199,20 @@ pub(in crate::mirrors) async fn remove_deleted(
         return Ok(());
     }
     let scan = scan.with_local_ids(&context.host.image());
-    let mut deleted = deleted(context, config, &scan, &|topic| purpose.covers(topic)).await?;
+    let is_drained = |topic: &str| purpose.covers(topic);
+    let mut deleted =
+        Box::pin(deleted_of(context, config, &scan, Kind::Committing, &is_drained)).await?;
+    let mut shares =
+        Box::pin(deleted_of(context, config, &scan, Kind::Share, &is_drained)).await?;
     deleted.retain(|group, _| applied.groups.contains(group));
-    if deleted.is_empty() {
+    shares.retain(|group, _| applied.groups.contains(group));
+    let groups = deleted.len() + shares.len();
+    if groups == 0 {
         return Ok(());
     }
 
     let permit = guard::permit_change(context).await?;
-    tracing::info!(mirror = context.mirror(), groups = deleted.len(), "removing deleted offsets");
+    tracing::info!(mirror = context.mirror(), groups, "removing deleted offsets");
     let mut commits = Vec::new();
     for (group, origins) in &deleted {
         let topics = origins.iter().map(|(id, origin)| commit_entry(*id, origin)).collect();
@@ -187,6 +220,11 @@ pub(in crate::mirrors) async fn remove_deleted(
     }
     let mut results = Committed::default();
     stored::send_all(context, commits, &BTreeSet::new(), &mut results).await;
+    for (group, origins) in &shares {
+        let topics: BTreeSet<_> = origins.keys().map(|id| id.topic_id).collect();
+        let deletion = stored::delete_start_offsets(context, &permit, group, &topics);
+        results.errors.extend(deletion.await.err());
+    }
     join_errors(results.errors)
 }
 
@@ -196,6 +234,7 @@ async fn compare(
     context: &MirrorContext,
     config: &MirrorConfig,
     scan: &MetadataScan,
+    kind: Kind,
     is_selected: &(dyn Fn(&str) -> bool + Sync),
     mut visit: impl FnMut(Copies, &GroupOffsets) + Send,
 ) -> Result<Vec<Error>, Error> {
@@ -211,10 +250,10 @@ async fn compare(
         return Ok(errors);
     }
     let listed = rewinds::local_groups(context, &image).await?;
-    // As in Kafka, the start offsets of share groups never expire.
+    let is_share = kind == Kind::Share;
     let queries: Vec<_> =
-        listed.iter().map(GroupQuery::of).filter(|query| !query.is_share).collect();
-    if queries.is_empty() {
+        listed.iter().map(GroupQuery::of).filter(|query| query.is_share == is_share).collect();
+    if queries.is_empty() || (is_share && !reports_start_offsets(&context.client).await?) {
         return Ok(errors);
     }
 
@@ -227,7 +266,7 @@ async fn compare(
             let origins = origins.iter().map(|(id, origin)| (*id, *origin));
             !image.owns_group(context.mirror(), group, origins)
         });
-        let copies = select_copies(origins, &visible_topics, &included);
+        let mut copies = select_copies(origins, &visible_topics, &included);
         if copies.is_empty() {
             continue;
         }
@@ -241,10 +280,17 @@ async fn compare(
         let listed =
             copies.keys().filter_map(|group| listed_offsets.as_mut()?.remove_entry(group));
         let listed = listed.collect();
-        let at_source = confirm(&context.client, &image, &visible_topics, &copies, listed).await?;
+        let confirming =
+            confirm(&context.client, &image, &visible_topics, kind, &mut copies, listed);
+        let at_source = confirming.await?;
         visit(copies, &at_source);
     }
     Ok(errors)
+}
+
+async fn reports_start_offsets(client: &Client) -> Result<bool, Error> {
+    let versions = client.versions(SOURCE_TIMEOUT).await?;
+    Ok(versions.pick(ApiKey::DescribeShareGroupOffsets).is_some())
 }
 
 /// What a check has found so far.
@@ -306,16 +352,18 @@ fn select_copies(
 }
 
 /// The source's offsets of the groups in `copies`. A group for which `found` lacks an offset is
-/// queried again, and is left out if its offsets are not certain.
+/// queried again, and is left out if its offsets are not certain. A source that has disabled share
+/// groups has deleted none, so they are removed from `copies`.
 async fn confirm(
     client: &Client,
     image: &MetadataImage,
     topics: &BTreeMap<&str, TopicId>,
-    copies: &Copies,
+    kind: Kind,
+    copies: &mut Copies,
     mut found: GroupOffsets,
 ) -> Result<GroupOffsets, Error> {
     let mut to_query = Vec::new();
-    for (group, origins) in copies {
+    for (group, origins) in &*copies {
         let offsets = found.get(group);
         if !offsets.is_some_and(|offsets| origins.keys().all(|id| offsets.contains_key(id))) {
             found.remove(group);
@@ -326,14 +374,31 @@ async fn confirm(
     let allowance = Allowance::of(client);
     let ids = image.by_source_id(topics.values().copied());
     for broker in client.view().brokers.into_keys() {
-        let fetched = groups::fetch(client, broker, &to_query, &|_| true, &allowance).await?;
+        let fetched = match kind {
+            Kind::Committing => {
+                groups::fetch(client, broker, &to_query, &|_| true, &allowance).await?
+            }
+            Kind::Share => {
+                let is_wanted = |topic: &str| topics.contains_key(topic);
+                Box::pin(share_groups::fetch(
+                    client, broker, &to_query, &is_wanted, None, &allowance,
+                ))
+                .await?
+            }
+        };
         to_query.clear();
         for group in fetched {
             let mut partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
-            if group.error_code == ErrorCode::NotCoordinator.code() {
-                to_query.push(group.group_id);
-            } else if group.error_code == 0 && partitions.all(|offset| offset.error_code == 0) {
-                found.insert(group.group_id, groups::mirrored(group.topics, topics, &ids));
+            let is_whole = partitions.all(|offset| offset.error_code == 0);
+            match (ErrorCode::from_code(group.error_code), kind) {
+                (ErrorCode::NotCoordinator, _) => to_query.push(group.group_id),
+                (ErrorCode::UnsupportedVersion, Kind::Share) => {
+                    copies.remove(&group.group_id);
+                }
+                (ErrorCode::None, _) | (ErrorCode::GroupIdNotFound, Kind::Share) if is_whole => {
+                    found.insert(group.group_id, groups::mirrored(group.topics, topics, &ids));
+                }
+                _ => {}
             }
         }
     }

@@ -8,10 +8,12 @@ use futures_util::future::join_all;
 use mirror::problem::Problem;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, PartitionIndex, TopicId, TopicIdPartition};
+use protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
 use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use protocol::messages::{
-    AlterShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest, OffsetCommitRequest,
+    AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
+    DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest, OffsetCommitRequest,
     OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
 use protocol::offset_origin::OffsetOrigin;
@@ -26,6 +28,7 @@ use crate::coordinators::{ShardId, ShardKind, locate};
 use crate::host::leader_client;
 use crate::mirrors::context::{CALL_TIMEOUT, MirrorContext};
 use crate::mirrors::error::{Error, expect};
+use crate::mirrors::guard::ChangePermit;
 
 /// How long a coordinator may take to load its state, and how often it is polled.
 const LOADING_TIMEOUT: Duration = Duration::from_secs(5);
@@ -353,6 +356,35 @@ async fn send(
         Some(ErrorCode::UnstableOffsetCommit) => Ok(CopyOutcome::Outdated),
         Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => Ok(CopyOutcome::GroupInUse),
         Some(code) => Err(refusal(group, code)),
+    }
+}
+
+/// Deletes the start offsets of a share group in these topics.
+pub(super) async fn delete_start_offsets(
+    context: &MirrorContext,
+    _permit: &ChangePermit,
+    group: &str,
+    topics: &BTreeSet<TopicId>,
+) -> Result<(), Error> {
+    let image = context.host.image();
+    let Some(node) = coordinator(&image, group) else {
+        return Err(Problem::NoLocalCoordinator { group: group.to_owned() }.into());
+    };
+    // A topic that has been stopped meanwhile belongs to its clients here.
+    let running = topics.iter().filter_map(|id| image.topics.by_id(*id));
+    let topics = running
+        .filter(|topic| topic.is_running())
+        .map(|topic| DeleteShareGroupOffsetsRequestTopic { topic_name: topic.name.to_string() })
+        .collect();
+    let request = DeleteShareGroupOffsetsRequest { group_id: group.to_owned(), topics };
+
+    let leads = |image: &MetadataImage| coordinator(image, group) == Some(node);
+    let response = leader_client::call(&context.host, node, request.into(), CALL_TIMEOUT, leads);
+    // The only error of a topic is that the group has no offsets in it.
+    let response: DeleteShareGroupOffsetsResponse = expect(response.await)?;
+    match ErrorCode::from_code(response.error_code) {
+        ErrorCode::None => Ok(()),
+        code => Err(refusal(group, code)),
     }
 }
 

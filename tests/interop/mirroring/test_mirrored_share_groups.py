@@ -48,6 +48,20 @@ def test_start_offsets_follow_the_source_and_a_drain_waits_only_for_readers(trip
     assert on_standby.start() == 6
 
 
+def test_drain_asks_about_a_deleted_group_and_can_remove_its_start_offset(trip):
+    on_kafka, on_standby = groups(trip)
+    other_on_kafka, other_on_standby = groups(trip, "-kept")
+    assert (on_kafka.alter(7), other_on_kafka.alter(3)) == (0, 0)
+    on_standby.wait_start(7)
+    assert on_kafka.delete() == 0
+
+    asked = trip.cli.run(*trip.selection(), "--stop", *DRAIN)
+    assert asked.returncode != 0 and "--deletions" in asked.stderr
+    assert other_on_kafka.name not in asked.stderr
+    trip.must("--stop", *DRAIN, "--deletions", "apply")
+    assert (on_standby.start(), other_on_standby.start()) == (-1, 3)
+
+
 def test_group_without_a_start_offset_keeps_its_backlog_and_differences_are_named(trip):
     def is_named():
         found = trip.cli.status(trip.topic).stdout
