@@ -70,6 +70,11 @@ impl LogDifference {
         }
     }
 
+    /// Whether it only stands for keys that have yet to be compared, or that were all rewritten.
+    pub(crate) fn is_empty(&self) -> bool {
+        matches!(self, LogDifference::Keys(keys) if keys.records.is_empty())
+    }
+
     /// Whether the source can be made like the standby without harm to what only it has had.
     pub fn can_be_taken(&self) -> bool {
         match self {

@@ -2,7 +2,7 @@
 //!
 //! The plan asks. Two later checks catch what has changed during the run: one before the
 //! applications are asked to stop, and one after the groups have moved. Only the plan reads
-//! whole logs.
+//! whole logs, unless a transaction at the source has kept it from their ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,7 +68,11 @@ pub(super) async fn settle<O: Operator>(
 
     let standby = run.admin.patient();
     for difference in &mut plan.log_differences {
-        if let LogDifference::Keys(keys) = difference {
+        let LogDifference::Keys(keys) = difference else { continue };
+        if let Some(backfill) = backfill {
+            Box::pin(keys.complete(backfill)).await?;
+        }
+        if !keys.records.is_empty() {
             Box::pin(keys.forget_rewritten(&standby, &plan.source)).await?;
         }
     }
@@ -79,7 +83,6 @@ pub(super) async fn settle<O: Operator>(
         logs.retain(|difference| difference.subject() == ChangeSubject::Keys);
         logs.extend(Box::pin(differences::find(context, partitions, &subjects)).await?);
     }
-    logs.retain(|found| !matches!(found, LogDifference::Keys(keys) if keys.records.is_empty()));
 
     let mut changes = Box::pin(compare(run, plan, &plan.subjects, logs)).await?;
     let blockers = refusals(choices, &changes);
@@ -125,8 +128,9 @@ async fn compare<O>(
     run: &FailbackRun<'_, O>,
     plan: &FailbackPlan,
     subjects: &[ChangeSubject],
-    logs: Vec<LogDifference>,
+    mut logs: Vec<LogDifference>,
 ) -> client::Result<Changes> {
+    logs.retain(|difference| !difference.is_empty());
     let mut lost_topics = run.scope.new_topics.names();
     lost_topics.extend_from_slice(&plan.lost_topics);
     let clusters = Clusters {

@@ -27,6 +27,7 @@ use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::StandbyOffset;
 use crate::backfill::rereading::despite_deletions;
 use crate::backfill::topics::partition::PartitionPair;
+use crate::codes::Blocker;
 
 /// Each comparison sorts up to 16 MiB in memory.
 const PARTITIONS_AT_ONCE: usize = 16;
@@ -45,12 +46,30 @@ pub struct DifferingKeys {
     pub records: BTreeMap<Bytes, Record>,
     /// Whether the source accepts the records, and cannot have deleted their keys unseen.
     pub are_writable: bool,
+    /// Whether an open transaction at the source has hidden some of the common records.
+    is_partial: bool,
     /// Neither log has a later record of these keys below these offsets.
     standby_end: i64,
     source_end: i64,
 }
 
 impl DifferingKeys {
+    /// Repeats a comparison that a transaction has cut short. The backfill has since waited for
+    /// that transaction, or aborted it.
+    pub(crate) async fn complete(&mut self, backfill: &Backfill<'_>) -> Result<()> {
+        let mut partitions = backfill.partitions.iter();
+        let partition = partitions.find(|partition| partition.id == self.partition);
+        if let Some(partition) = partition.filter(|_| self.is_partial) {
+            *self = Box::pin(compare_reliably(partition)).await?;
+        }
+        if self.is_partial {
+            let topic = self.partition.topic.to_string();
+            let partition = self.partition.partition.0;
+            return Err(Error::Refused(vec![Blocker::OpenTransaction { topic, partition }]));
+        }
+        Ok(())
+    }
+
     /// Forgets the keys that either cluster has written since they were compared. Each call reads
     /// only what is new, up to any open transaction.
     pub(crate) async fn forget_rewritten(
@@ -133,14 +152,16 @@ pub(super) async fn find(partitions: &[PartitionPair]) -> Result<Vec<LogDifferen
         let is_only_behind = partition.is_frozen && !partition.source_lost_mirrored_records();
         partition.topic.is_compacted && has_common_history(partition) && !is_only_behind
     });
-    let comparisons = compacted.map(async |partition| {
-        let found = despite_deletions(async || compare_under_one_leader(partition).await).await;
-        found.map_err(|error| error.in_partition(&partition.id))
-    });
 
+    let comparisons = compacted.map(compare_reliably);
     let mut found = concurrently_up_to(PARTITIONS_AT_ONCE, comparisons).await?;
-    found.retain(|keys| !keys.records.is_empty());
+    found.retain(|keys| keys.is_partial || !keys.records.is_empty());
     Ok(found.into_iter().map(LogDifference::Keys).collect())
+}
+
+async fn compare_reliably(partition: &PartitionPair) -> Result<DifferingKeys> {
+    let found = despite_deletions(async || compare_under_one_leader(partition).await).await;
+    found.map_err(|error| error.in_partition(&partition.id))
 }
 
 /// A value can come from a replica that has not compacted yet, and the hole of its tombstone from
@@ -167,6 +188,8 @@ async fn compare(partition: &PartitionPair) -> Result<DifferingKeys> {
     let index = partition.index();
     let ours = topic.standby.start(index).await?
         ..partition.copy_end(partition.standby.end(Isolation::Committed).await?).get();
+    // This end is read first, so that no write in between looks like a transaction.
+    let written_end = topic.source.end(index, Isolation::Uncommitted).await?;
     let theirs =
         topic.source.start(index).await?..topic.source.end(index, Isolation::Committed).await?;
     let standby_log =
@@ -215,6 +238,7 @@ async fn compare(partition: &PartitionPair) -> Result<DifferingKeys> {
         partition: id.clone(),
         records,
         are_writable,
+        is_partial: theirs.end < written_end.min(checkpoint.start.get()),
         standby_end: ours.end,
         source_end: theirs.end,
     })

@@ -47,7 +47,7 @@ pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, 
     }
     if options.goal == Goal::Mirroring {
         // Only a backfill notices other writers at the source, whose keys it must not replace.
-        let mut differences = plan.log_differences.iter();
+        let mut differences = plan.log_differences.iter().filter(|found| !found.is_empty());
         let writes_keys = options.differences.takes(ChangeSubject::Keys)
             && differences.any(|difference| difference.subject() == ChangeSubject::Keys);
         plan.is_standby_unused = plan.rebinding.is_none()
