@@ -7,7 +7,7 @@ from harness.clients.queues import configure
 from harness.clusters import servers
 from harness.mirroring.mirrors import assert_drain_waits
 from harness.protocol.share_offsets import QUICK, ShareGroup
-from harness.standby.backfill import DRAIN, RoundTrip
+from harness.standby.backfill import DRAIN, REFUSED, RoundTrip, codes
 
 pytestmark = pytest.mark.mirroring
 
@@ -127,6 +127,24 @@ def test_queue_moves_to_the_standby_and_back_without_a_second_delivery(trip):
     trip.complete()
     rest = [it.offset for it in trip.read(trip.kafka)[13:]]
     assert on_kafka.work(rest[-1] + 1) == rest
+
+
+@pytest.mark.long
+def test_failback_asks_about_a_group_that_was_deleted_on_the_standby(trip):
+    on_kafka, on_standby = groups(trip)
+    assert on_kafka.alter(7) == 0
+    on_standby.wait_start(7)
+    trip.stop()
+    trip.write(trip.standby, 5)
+    never_copied, _ = groups(trip, "-late")
+    assert (never_copied.alter(3), on_standby.delete()) == (0, 0)
+
+    report = trip.complete(code=REFUSED)
+    assert codes(report) == ["differences-stay"]
+    (difference,) = report["changes"]["groups"]
+    assert f"{on_kafka.name} may have been deleted" in difference
+    assert on_kafka.delete() == 0
+    trip.complete()
 
 
 @pytest.mark.long

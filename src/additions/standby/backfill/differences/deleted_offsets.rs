@@ -1,6 +1,7 @@
 //! Finds the offsets that only the source has, and that the standby may have deleted. Its offsets
 //! topic tells: a tombstone since the failover proves a deletion, and a log with neither that
-//! nor holes proves that the offset was just never copied.
+//! nor holes proves that the offset was just never copied. The start offsets of share groups are
+//! stored elsewhere, so that topic shows only whether such a group's topics have changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,6 +30,9 @@ use crate::backfill::groups::search::{
 use crate::backfill::rereading::despite_deletions;
 use crate::backfill::rules::choice::CommitTime;
 use crate::backfill::topics::partition::PartitionPair;
+
+/// How the key of the record begins that lists the topics in which a share group has state.
+const SHARE_TOPICS_TYPE: [u8; 2] = [0, 15];
 
 /// A group's offsets that only the source has.
 #[derive(Clone, Debug, PartialEq)]
@@ -112,7 +116,6 @@ impl DeletedOffsets {
     }
 }
 
-/// Leaves out share groups, whose start offsets are not in the offsets topic.
 async fn only_at_source(
     context: &BackfillContext<'_>,
     partitions: &[PartitionPair],
@@ -124,7 +127,7 @@ async fn only_at_source(
 
     let mut missing = BTreeMap::new();
     for (group, commits) in &at_source.found {
-        if patterns.matches(&group.id) && !group.is_share_group() {
+        if patterns.matches(&group.id) {
             for (id, commit) in commits.iter().filter(|(id, _)| compared.contains(*id)) {
                 missing.insert((group.id.clone(), id.clone()), commit.offset);
             }
@@ -175,6 +178,7 @@ async fn find_deletions(
 }
 
 /// Looks for the tombstones of some offsets in one partition of the standby's offsets topic.
+#[derive(Default)]
 struct DeletionSearch {
     wanted: BTreeSet<ReadingGroup>,
     /// On the standby's clock, like the timestamps in this log.
@@ -183,12 +187,13 @@ struct DeletionSearch {
     /// Whether a record is gone that may have been written since the failover.
     has_recent_hole: bool,
     found: BTreeSet<ReadingGroup>,
+    /// The share groups whose topics have changed since the failover.
+    changed_shares: BTreeSet<String>,
 }
 
 impl DeletionSearch {
     fn new(wanted: BTreeSet<ReadingGroup>, failover_ms: i64) -> DeletionSearch {
-        let found = BTreeSet::new();
-        DeletionSearch { wanted, failover_ms, next_offset: 0, has_recent_hole: false, found }
+        DeletionSearch { wanted, failover_ms, ..DeletionSearch::default() }
     }
 
     fn read(&mut self, batch: &RecordBatch) -> Result<()> {
@@ -197,8 +202,13 @@ impl DeletionSearch {
             let is_recent = record.timestamp.0 >= self.failover_ms;
             self.has_recent_hole |= is_recent && record.offset.0 > self.next_offset;
             self.next_offset = record.offset.0 + 1;
-            if is_recent && record.value.is_none() && !batch.header.is_control() {
-                let reader = record.key.and_then(|key| parse_commit_key(&key));
+            let Some(key) = record.key.filter(|_| is_recent && !batch.header.is_control()) else {
+                continue;
+            };
+            if let Some([_, _, group @ ..]) = key.strip_prefix(&SHARE_TOPICS_TYPE) {
+                self.changed_shares.insert(String::from_utf8_lossy(group).into_owned());
+            } else if record.value.is_none() {
+                let reader = parse_commit_key(&key);
                 self.found.extend(reader.filter(|reader| self.wanted.contains(reader)));
             }
         }
@@ -207,7 +217,8 @@ impl DeletionSearch {
 
     fn finish(self, end: i64) -> Deletions {
         let has_holes = self.has_recent_hole || self.next_offset < end;
-        let possible = if has_holes { &self.wanted - &self.found } else { BTreeSet::new() };
+        let mut possible = &self.wanted - &self.found;
+        possible.retain(|(group, _)| has_holes || self.changed_shares.contains(group));
         Deletions { proven: self.found, possible }
     }
 }
