@@ -100,9 +100,9 @@ fn hide_names(context: &RequestContext, mirror: &mut detailed::DescribedMirror) 
     mirror
         .refused_ids
         .retain(|id| access.allows(Operation::Describe, ResourceType::TransactionalId, id));
-    mirror
-        .reserved_topics
-        .retain(|name| access.allows(Operation::Describe, ResourceType::Topic, name));
+    for topics in [&mut mirror.reserved_topics, &mut mirror.deleted_copies] {
+        topics.retain(|name| access.allows(Operation::Describe, ResourceType::Topic, name));
+    }
     let of_topics = mirror.topics.iter_mut().flat_map(|topic| &mut topic.problems);
     let of_syncs = mirror.syncs.iter_mut().filter_map(|sync| sync.last_error.as_mut());
     for encoded in mirror.problems.iter_mut().chain(of_topics).chain(of_syncs) {
@@ -135,6 +135,8 @@ async fn describe_cluster(
         }
         if only_protection {
             mirror.topics.clear();
+        } else {
+            mirror.deleted_copies = host.image().names_of_deleted_copies(name);
         }
     }
     let detail =

@@ -105,6 +105,22 @@ impl MetadataImage {
             .filter(move |topic| topic.is_running() || !excluded.matches(&topic.name))
     }
 
+    /// The topics that were deleted here while the source still had them, unless the mirror
+    /// excludes them, or their names are in use again.
+    pub fn names_of_deleted_copies(&self, mirror: &str) -> Vec<String> {
+        let listings = self.mirrors.get(mirror).into_iter().flat_map(|mirror| &mirror.listings);
+        let deleted = listings.filter(|(name, listing)| {
+            **listing == Listing::Excluded && self.topics.by_name(name).is_none()
+        });
+        let mut names: Vec<_> = deleted.map(|(name, _)| name.to_string()).collect();
+        if !names.is_empty()
+            && let Some(patterns) = self.topic_patterns(mirror)
+        {
+            names.retain(|name| !patterns.exclude.matches(name));
+        }
+        names
+    }
+
     /// Whether the `exclusions` keep a topic from being copied. They do not if it was started by
     /// name.
     pub fn excludes(&self, mirror: &str, exclusions: &PatternSet, topic: &str) -> bool {

@@ -39,6 +39,8 @@ pub struct MirrorStatus {
     /// The patterns that stops have removed from `mirror.topics.include`. It is empty without the
     /// permission to describe the mirror's settings.
     pub stopped_patterns: Vec<String>,
+    /// The topics that were deleted on the destination but not at the source, and are not excluded.
+    pub deleted_copies: Vec<String>,
 }
 
 /// What is known about a mirror's topic as a whole.
@@ -78,6 +80,7 @@ impl Description {
         let mirror_status = Arc::new(MirrorStatus {
             bootstrap: BootstrapPort::of(&mirror),
             stopped_patterns: mirror.stopped_patterns,
+            deleted_copies: mirror.deleted_copies,
             protection: mirror.protection.and_then(Protection::from_wire),
             problems: mirror.problems.iter().map(Problem::decode).collect(),
             syncs: mirror.syncs.into_iter().map(SyncRow::from).collect(),

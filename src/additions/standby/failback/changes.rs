@@ -49,6 +49,8 @@ pub struct Changes {
 #[derive(Clone, Debug, PartialEq)]
 pub enum StandbyDifference {
     UserOnlyOnStandby(String),
+    /// The standby has deleted this topic.
+    TopicOnlyAtSource(String),
     AclOnlyOnStandby(Acl),
     AclOnlyAtSource(Acl),
     /// The standby has these quotas for the entity, and the source has others or none.
@@ -79,6 +81,8 @@ pub(super) struct Clusters<'a> {
     pub topics: Vec<String>,
     /// Those of them that get the standby's settings anyway.
     pub lost_topics: &'a [String],
+    /// The mirror's topics that the standby has deleted.
+    pub deleted_topics: &'a [String],
     /// What the plan for a source that has lost data deals with.
     pub access: Option<&'a MissingAccess>,
 }
@@ -149,6 +153,7 @@ impl StandbyDifference {
     pub fn subject(&self) -> ChangeSubject {
         match self {
             StandbyDifference::UserOnlyOnStandby(_) => ChangeSubject::Users,
+            StandbyDifference::TopicOnlyAtSource(_) => ChangeSubject::Records,
             StandbyDifference::AclOnlyOnStandby(_) | StandbyDifference::AclOnlyAtSource(_) => {
                 ChangeSubject::Acls
             }
@@ -161,7 +166,8 @@ impl StandbyDifference {
     }
 
     /// Whether a run may end it by changing the source. Nothing shows whether an ACL or a quota
-    /// that only the source has was ever copied, and the mirror or the run may depend on it.
+    /// that only the source has was ever copied, and the mirror or the run may depend on it. Of a
+    /// topic, the source has the last copy.
     pub fn can_be_taken(&self) -> bool {
         match self {
             StandbyDifference::AclOnlyOnStandby(_)
@@ -169,6 +175,7 @@ impl StandbyDifference {
             | StandbyDifference::Setting { .. } => true,
             StandbyDifference::UserOnlyOnStandby(_)
             | StandbyDifference::AclOnlyAtSource(_)
+            | StandbyDifference::TopicOnlyAtSource(_)
             | StandbyDifference::QuotasOnlyAtSource { .. } => false,
             StandbyDifference::Log(difference) => difference.can_be_taken(),
         }
@@ -184,7 +191,9 @@ impl StandbyDifference {
             StandbyDifference::Quotas { entity, quotas } => {
                 access.quotas.get(entity) == Some(quotas)
             }
-            StandbyDifference::Setting { .. } | StandbyDifference::Log(_) => false,
+            StandbyDifference::TopicOnlyAtSource(_)
+            | StandbyDifference::Setting { .. }
+            | StandbyDifference::Log(_) => false,
         }
     }
 }
@@ -202,10 +211,19 @@ impl Clusters<'_> {
             ChangeSubject::Acls => Box::pin(source.retry(|| self.acls(source, mirror))).await,
             ChangeSubject::Quotas => Box::pin(source.retry(|| self.quotas(source, mirror))).await,
             ChangeSubject::Settings => Box::pin(self.settings(mirror)).await,
-            ChangeSubject::Records | ChangeSubject::Keys | ChangeSubject::Groups => {
-                Ok(Changes::default())
-            }
+            ChangeSubject::Records => Box::pin(self.remaining_topics()).await,
+            ChangeSubject::Keys | ChangeSubject::Groups => Ok(Changes::default()),
         }
+    }
+
+    async fn remaining_topics(&self) -> Result<Changes> {
+        if self.deleted_topics.is_empty() {
+            return Ok(Changes::default());
+        }
+        // A request by name would fail for a topic whose ACLs are gone.
+        let names = self.source.all_topics().await?.into_iter().map(|topic| topic.name);
+        let remaining = names.filter(|name| self.deleted_topics.contains(name));
+        Ok(Changes::of(remaining.map(StandbyDifference::TopicOnlyAtSource), |_| true))
     }
 
     async fn acls(&self, source: &Admin, mirror: &Properties) -> Result<Changes> {

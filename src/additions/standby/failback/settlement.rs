@@ -133,12 +133,15 @@ async fn compare<O>(
     logs.retain(|difference| !difference.is_empty());
     let mut lost_topics = run.scope.new_topics.names();
     lost_topics.extend_from_slice(&plan.lost_topics);
+    // A run that leaves topics for later concerns only those that it names.
+    let last_stage = run.scope.rows.first().filter(|_| run.scope.postponed_topics.is_empty());
     let clusters = Clusters {
         standby: run.admin.patient(),
         source: &plan.source,
         mirror: &run.options.mirror,
         topics: run.scope.returning_topics(),
         lost_topics: &lost_topics,
+        deleted_topics: last_stage.map_or(&[][..], |row| &row.mirror_status.deleted_copies),
         access: plan.access.as_ref(),
     };
     Box::pin(Changes::find(&clusters, subjects, logs)).await
@@ -193,6 +196,7 @@ impl<'a> SourceChanges<'a> {
         for difference in differences {
             match difference {
                 StandbyDifference::UserOnlyOnStandby(_)
+                | StandbyDifference::TopicOnlyAtSource(_)
                 | StandbyDifference::AclOnlyAtSource(_)
                 | StandbyDifference::QuotasOnlyAtSource { .. } => {}
                 StandbyDifference::AclOnlyOnStandby(acl) => changes.acls.push(acl.clone()),

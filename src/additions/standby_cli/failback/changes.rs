@@ -153,6 +153,10 @@ fn sentence(change: &StandbyDifference) -> String {
         StandbyDifference::UserOnlyOnStandby(user) => {
             format!("Only the standby has the user {user}.")
         }
+        StandbyDifference::TopicOnlyAtSource(topic) => format!(
+            "The topic {topic} was deleted on the standby. Delete it on Kafka too, or add it to \
+             mirror.topics.exclude."
+        ),
         StandbyDifference::AclOnlyOnStandby(acl) => {
             format!("Only the standby has {}.", summary(acl))
         }

@@ -59,6 +59,22 @@ fn last_stage_without_a_topic_to_start_restores_the_patterns_and_the_port() {
 }
 
 #[test]
+fn topic_that_was_deleted_on_the_standby_is_named_until_it_is_gone_from_kafka() {
+    after(ONE_PARTITION, Access::Direct, &[Create, Switchover, WorkOnStandby], async |trip| {
+        let names = [SCHEMAS.to_owned()];
+        let standby = trip.tool.standby().patient();
+        Box::pin(standby.delete_topics(&names)).await.unwrap().remove(0).unwrap();
+        let command = format!("failback --yes --differences standby --on {STANDBY}");
+        let result = Box::pin(Laptop::new(trip.pair, &trip.tool).run(&command)).await;
+        assert_eq!(result["errors"][0]["code"], "differences-stay", "{result}");
+        assert!(result["changes"]["records"][0].to_string().contains(SCHEMAS), "{result}");
+
+        Box::pin(trip.tool.source().delete_topics(&names)).await.unwrap().remove(0).unwrap();
+        fail_back(trip, "").await;
+    });
+}
+
+#[test]
 fn conflicting_schema_registered_during_the_drain_is_copied_only_with_force() {
     after(ONE_PARTITION, Access::Direct, &[Create, Switchover, WorkOnStandby], async |trip| {
         let pair = trip.pair;
