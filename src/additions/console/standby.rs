@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use standby::codes::StandbyNotice;
 use standby::failover::{Assessment, Standby, allows_switchover, switchover_needs_force};
 use utoipa::ToSchema;
+use wording::importance::Verbosity;
 use wording::line::lay_out;
 
 use crate::failover::{LossReport, client_listeners};
@@ -197,6 +198,7 @@ impl Takeover {
             lines: paragraphs(standby::wording::failover::forecast(
                 &self.standby,
                 assessment,
+                Verbosity::Verbose,
                 Clusters::MIRROR,
             )),
             question: Some(standby::wording::failover::question(

@@ -16,6 +16,7 @@ use standby::wording::remedy::{MirrorSide, RemedyCommand};
 use tokio::time::{sleep, timeout};
 use tools::progress::with_spinner;
 use tools::waiting::with_progress;
+use wording::importance::Verbosity;
 
 use super::connection::{self, StandbyConnection};
 use super::dialog::{self, Dialog, DialogResult, Halt};
@@ -56,6 +57,9 @@ pub struct Arguments {
     /// Fail over even though Kafka still works. `switchover` would lose nothing
     #[arg(long)]
     force: bool,
+    /// Also print where groups resume, and the whole report
+    #[arg(long)]
+    verbose: bool,
     #[command(flatten)]
     connection: connection::StandbyOptions,
     #[command(flatten)]
@@ -70,24 +74,38 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
 async fn fail_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let connection = &arguments.connection.connect(dialog.machine()).await?;
     let standby = describe(dialog, connection).await?;
-    if standby.has_stopped() {
-        let stopped = Box::pin(continue_stop(dialog, connection, &standby)).await?;
-        return Box::pin(conclude(dialog, connection, &standby, &stopped)).await;
+    let stopped = if standby.has_stopped() {
+        Box::pin(continue_stop(dialog, connection, &standby)).await?
+    } else {
+        Box::pin(ask_and_stop(dialog, connection, &standby, arguments)).await?
+    };
+    let conclusion = Box::pin(conclude(dialog, connection, &standby, &stopped)).await;
+    if arguments.verbose && stopped.report.is_some() {
+        dialog.say(&format!("\n{}", report::text(&stopped)));
     }
+    conclusion
+}
+
+async fn ask_and_stop(
+    dialog: &Dialog,
+    connection: &StandbyConnection,
+    standby: &Standby,
+    arguments: &Arguments,
+) -> DialogResult<Stopped> {
     let assessing = standby.assess(&connection.admin, arguments.force);
     let assessing = async { tokio::join!(assessing, Box::pin(lacks_coordinator(connection))) };
     let (assessment, is_blocked) =
         with_spinner("Trying to reach Kafka", Box::pin(assessing)).await;
     if !assessment.allows_failover(arguments.force) {
-        return Err(Halt::Refused(refusal(dialog, connection, &standby)));
+        return Err(Halt::Refused(refusal(dialog, connection, standby)));
     }
-    show_assessment(dialog, &standby, &assessment);
+    let verbosity = if arguments.verbose { Verbosity::Verbose } else { Verbosity::Normal };
+    show_assessment(dialog, standby, &assessment, verbosity);
     if is_blocked {
         show_problems(dialog, connection, Finding::is_missing_coordinator).await;
     }
-    dialog.confirm(&question(&standby, &connection.servers, Clusters::STANDBY)).await?;
-    let stopped = Box::pin(stop_all(dialog, connection, &standby)).await?;
-    Box::pin(conclude(dialog, connection, &standby, &stopped)).await
+    dialog.confirm(&question(standby, &connection.servers, Clusters::STANDBY)).await?;
+    Box::pin(stop_all(dialog, connection, standby)).await
 }
 
 /// Describes a standby that has topics, and a quorum to stop them.
@@ -123,13 +141,23 @@ fn refusal(dialog: &Dialog, connection: &StandbyConnection, standby: &Standby) -
     )
 }
 
-fn show_assessment(dialog: &Dialog, standby: &Standby, assessment: &Assessment) {
+fn show_assessment(
+    dialog: &Dialog,
+    standby: &Standby,
+    assessment: &Assessment,
+    verbosity: Verbosity,
+) {
     dialog.set("workingPartitions", assessment.working.len());
     if let Some(report) = assessment.report() {
         dialog.set("report", report.json());
     }
     dialog.say(&standby::wording::failover::headline(assessment, Clusters::STANDBY));
-    dialog.say_all(standby::wording::failover::forecast(standby, assessment, Clusters::STANDBY));
+    dialog.say_all(standby::wording::failover::forecast(
+        standby,
+        assessment,
+        verbosity,
+        Clusters::STANDBY,
+    ));
 }
 
 /// Finishes a stop that an earlier run has requested.
@@ -142,9 +170,6 @@ pub(super) async fn continue_stop(
     let is_stopped = standby.changed_by_stop().next().is_none();
     if is_stopped && !standby.port_leads_to_source() {
         let report = stop::standby::review(&connection.admin, &connection.mirror).await?;
-        if report.may_reuse_offsets() {
-            dialog.say_all(standby::wording::failover::groups(&report, Clusters::STANDBY));
-        }
         return Ok(Stopped { report: Some(report), ..Stopped::default() });
     }
     let question = if is_stopped {
@@ -250,7 +275,8 @@ pub(super) async fn conclude(
         &connection.servers,
         Clusters::STANDBY,
     );
-    dialog.say(&format!("\nFAILED OVER. {next_step}"));
+    let overview = wording::report::overview(report, Clusters::STANDBY);
+    dialog.say(&format!("\nFAILED OVER. {overview}\n{next_step}"));
     dialog.say_all(standby::wording::failover::precautions(standby, report, Clusters::STANDBY));
     show_deleted_topics(dialog, connection, standby);
     // The other problems would be fixed on Kafka, or by copying more.

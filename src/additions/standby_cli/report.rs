@@ -19,7 +19,7 @@ fn file_name(rows: &[PartitionRow]) -> String {
     format!("failover-{}.txt", utc(time_ms).replace(':', ""))
 }
 
-fn text(stopped: &Stopped) -> String {
+pub fn text(stopped: &Stopped) -> String {
     let (rows, details) = wording::stop::summary(stopped, Clusters::STANDBY);
     let notes =
         wording::line::printed(&wording::stop::notes(stopped, Mode::Real), Clusters::STANDBY);

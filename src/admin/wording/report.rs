@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use client::text::plural;
 use mirror::MirroringState;
-use mirror::problem::{List, Problem};
+use mirror::problem::{Clusters, List, Problem};
 use mirror::sync_step::SyncStep;
 use operations::count::Count;
 use operations::notice::Notice;
@@ -14,9 +14,43 @@ use operations::stop::removals::Removals;
 use operations::stop::report::{Loss, StopSummary, aborted_producers, uncompared_offsets};
 use operations::stop::source::is_timeout;
 
-use crate::text::partitions_of;
+use crate::text::{partitions_of, some_of};
 use crate::timestamp::utc;
 use crate::{gaps, min_isr, problems, resume, standby, syncs};
+
+/// How a report begins: what is writable, and what it lacks. Its length does not depend on the
+/// number of topics.
+pub fn overview(report: &StopSummary, clusters: Clusters) -> String {
+    let Clusters { source, destination } = clusters;
+    let writable = match report.description.rows.chunk_by(|a, b| a.topic == b.topic).count() {
+        1 => format!("1 topic is writable on {destination}."),
+        count => format!("{count} topics are writable on {destination}."),
+    };
+
+    let lacking = report.topics().filter(|(_, lost, _)| lost.minimum() > 0);
+    let lacking: Vec<_> = lacking.map(|(topic, ..)| topic).collect();
+    let loss = if !lacking.is_empty() {
+        let records = plural(report.losses.iter().map(Loss::records).sum::<Count>(), "record");
+        format!("It lacks {records} of {source}, in {}.", some_of(&lacking))
+    } else if report.may_reuse_offsets() {
+        format!("It may lack the newest records of {source}.")
+    } else if report.is_complete() {
+        "No record is missing.".to_owned()
+    } else {
+        "No record is known to be missing.".to_owned()
+    };
+
+    let stale = report.losses.iter().filter(|loss| !loss.is_fresh);
+    let times = stale.map(|loss| loss.source_heard_ms);
+    if report.may_reuse_offsets() && times.clone().any(|time| time.is_some()) {
+        let source = clusters.fill("{Source}");
+        return format!(
+            "{writable} {loss} {source} last responded {}.",
+            problems::last_heard(times)
+        );
+    }
+    format!("{writable} {loss}")
+}
 
 /// A header, and a row per partition with the end of its copy.
 pub fn table(report: &StopSummary) -> Vec<[String; 5]> {

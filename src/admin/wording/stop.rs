@@ -19,6 +19,25 @@ pub fn summary(stopped: &Stopped, clusters: Clusters) -> (Vec<[String; 5]>, Stri
     (report::table(report), details.iter().map(|detail| detail.text(clusters) + "\n").collect())
 }
 
+/// The first lines after a stop: what is writable, what it lacks, and what to do now.
+pub fn opening(stopped: &Stopped, verbosity: Verbosity) -> Vec<String> {
+    let Some(report) = stopped.report.as_ref().filter(|report| !report.losses.is_empty()) else {
+        return Vec::new();
+    };
+    let advice = if !stopped.outcome.failures.is_empty() {
+        "Read the errors below before you move applications to the destination."
+    } else if report.may_reuse_offsets() {
+        "Act on the notes below, and then move your applications to the destination."
+    } else {
+        "You can move your applications to the destination."
+    };
+    let more = match verbosity {
+        Verbosity::Normal => " For the whole report, repeat the stop with --wait --verbose.",
+        Verbosity::Verbose => "",
+    };
+    vec![report::overview(report, Clusters::MIRROR), format!("{advice}{more}")]
+}
+
 /// Describes what a stop would do, for a preview.
 pub fn forecast(stopped: &Stopped, verbosity: Verbosity) -> String {
     let Some(report) = &stopped.report else { return String::new() };

@@ -297,7 +297,7 @@ def test_stop_and_verify_report_what_only_the_source_has(source, destination, un
     assert mirrored.json(*verify)["partitions"][0]["behind"]["exact"] == 500
     [row] = mirrored.json(*verify, "--complete", code=2)["partitions"]
     assert row["difference"]["what"] == "offsets 100 to 599 exist only at the source"
-    done = cli.run("--stop", "--mirror", topic, "--topics", f"{topic}.*")
+    done = cli.run("--stop", "--mirror", topic, "--topics", f"{topic}.*", "--verbose")
     # While it was paused, nothing compared the first 100 records with the source's.
     assert f"topic {topic} lacks at least 500 records" in done.stderr, done
     assert f"match, but are not mirrored: {other}\n" in done.stderr, done

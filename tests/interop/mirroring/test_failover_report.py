@@ -89,7 +89,11 @@ def test_reader_that_follows_the_advice_skips_no_new_record(source, destination,
     checkpoint = dict.fromkeys(partitions, 0)
     assert read_keys(source, topic, checkpoint, 150) == list(range(150))
 
-    advice = advised_offsets(text_of(cli.succeed("--stop", *selection)), topic)
+    done = cli.succeed("--stop", *selection)
+    assert done.stderr.startswith("1 topic is writable on the destination. It lacks at least 50 "
+                                  f"records of the source, in {topic}."), done.stderr
+    assert f"topic {topic} lacks" not in done.stderr, "the figures need --verbose"
+    advice = advised_offsets(text_of(done), topic)
     assert sorted(advice) == list(partitions)
     produce(destination, topic, 100, first=1000)
     rewound = {partition: min(checkpoint[partition], advice[partition]) for partition in advice}
@@ -133,7 +137,7 @@ def test_known_loss_of_a_paused_mirror_outlasts_time_and_restarts():
         assert row["offsetsCopiedMs"] / 1000 < began + 1
         assert "orders 0: the destination lacks at least 50 records" in cli.notes("--describe")
 
-        failover = cli.standby_command("failover", "m", "--yes")[1:]
+        failover = cli.standby_command("failover", "m", "--yes", "--verbose")[1:]
         memory = {"XDG_CONFIG_HOME": str(destination.directory)}
         text = text_of(servers.run(*failover, environment=memory))
         assert "at least 50 earlier ones" in text and "Group billing resumes at" in text, text
@@ -156,7 +160,7 @@ def test_loss_of_a_paused_mirror_is_known_although_nobody_has_described_it():
         produce(source, "orders", 50, first=100)
         time.sleep(LAG_KNOWN_FOR)
         source.kill()
-        assert "topic orders lacks at least 50 records" in cli.notes("--stop", *ORDERS)
+        assert "lacks at least 50 records of the source, in orders" in cli.notes("--stop", *ORDERS)
 
 
 @pytest.mark.long
@@ -179,7 +183,7 @@ def test_known_loss_of_a_throttled_mirror_outlasts_its_leader_and_ends_with_the_
         destination.kill(leader)
         destination.start(leader)
         assert_forecasts_loss(cli, 4000 - end, heard)
-        text = text_of(cli.succeed("--stop", *ORDERS))
+        text = text_of(cli.succeed("--stop", "--verbose", *ORDERS))
         assert f"first copy was complete, and lacks at least {4000 - end} records" in text, text
 
         must(destination, *throttle, "--delete-config", "mirror.replication.throttled.rate")
@@ -207,11 +211,15 @@ def test_report_says_where_groups_resume_and_hides_those_that_the_caller_may_not
         source.kill()
         assert "3 more groups" in admin.run("mirrors --stop --mirror m --topics orders --dry-run")
 
-        text = " ".join(operator.run("mirrors --stop --mirror m --topics orders").split())
+        stop = "mirrors --stop --mirror m --topics orders"
+        text = " ".join(operator.run(f"{stop} --dry-run").split())
         named = re.findall(r"Group (\S+) resumes at orders-0 offset (\d+)", text)
         assert named == [(f"own-{number}", str(90 - 10 * number)) for number in (6, 5, 4, 3, 2)]
         assert re.search(r"70 copied offsets left to read. Its last commit is at least \d", text)
         assert "2 more groups" in text and "secret" not in text, text
+        assert " resumes at " not in operator.run(stop)
+        text = operator.run(f"{stop} --verbose")
+        assert text.count(" resumes at ") == 7 and "secret" not in text, text
 
         printed = operator.run("mirrors --stop --mirror m --topics orders --json")
         report = json.loads(printed.splitlines()[0])

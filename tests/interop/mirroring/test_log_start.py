@@ -181,7 +181,7 @@ def test_copy_continues_after_a_gap_while_the_delay_keeps_older_records(
     settings = tmp_path / "source.properties"
     settings.write_text(f"bootstrap.servers={source.bootstrap}\n")
     cli.must("--verify", "--mirror", mirror, "--mirror-config", settings, "--topics", topic)
-    for command in (["--describe"], ["--stop", "--topics", topic]):
+    for command in (["--describe"], ["--stop", "--topics", topic, "--verbose"]):
         done = cli.run(*command, "--mirror", mirror)
         text = " ".join((done.stdout + done.stderr).split())
         assert done.returncode == 0 and "a gap at offsets 11 to 12" in text and group in text, text

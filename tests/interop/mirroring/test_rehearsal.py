@@ -82,10 +82,10 @@ def test_kafka_mirrors_fails_over_and_back_between_two_heliographs(tmp_path):
         reader.expect(discard, "Saved 1 record to late.jsonl", CAUGHT_UP)
         reader.expect("back --verify --complete --mirror-config back.properties",
                       r"orders 0 +EQUAL +0-1500 +- +0\n")
-        reader.expect(drain, "Stopped mirroring for 1 topic", r"1500 +\d+ +0\n")
+        reader.expect(drain, "Stopped mirroring for 1 topic", "No record is missing")
         reader.run("seq 1501 2000 | produce $source")
         reader.expect(follow, "Started 1 mirror topic", CAUGHT_UP)
-        reader.expect(move, "Stopped mirroring for 1 topic", r"orders +0 +\d+ +\d+ +0\n")
+        reader.expect(move, "Stopped mirroring for 1 topic", "No record is missing")
         reader.expect(stay, "Deleted mirror main")
 
         saved = json.loads((tmp_path / "late.jsonl").read_text())

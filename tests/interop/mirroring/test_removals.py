@@ -146,5 +146,5 @@ def test_stop_counts_aborted_records_and_names_the_torn_transaction(clusters):
     standby.kill()
     standby.restart()
     cli.wait_state("standby", "behind", "STOPPED")
-    _, text = run(standby, "standby", both, "--stop", "--wait")
+    _, text = run(standby, "standby", both, "--stop", "--wait", "--verbose")
     assert f"producer id {check()} may be torn" in text and "with 1000 records" in text, text

@@ -283,7 +283,7 @@ def test_a_stop_before_the_first_copy_is_complete_warns(unique):
         harness.eventually(
             lambda: any(row["sourceOffset"] > 0 for row in cli.rows("hasty", topic)), 20,
             "the first response from the source", interval=0)
-        done = cli.run("--stop", "--mirror", "hasty", "--topics", topic)
+        done = cli.run("--stop", "--mirror", "hasty", "--topics", topic, "--verbose")
         assert done.returncode == 0, done.stderr
         assert f"Warning: topic {topic} was stopped before its first copy was complete" in (
             done.stderr)
@@ -327,7 +327,8 @@ def test_stop_waits_and_prints_a_summary(cli, source, unique):
     before = cli.wait_state("summing", topic, "MIRRORING", partitions=2, lag=0)
     done = cli.succeed("--stop", "--mirror", "summing", "--topics", topic, "--wait", "--verbose")
     lines, notes = done.stdout.splitlines(), done.stderr.splitlines()
-    assert lines[1].split() == ["TOPIC", "PARTITION", "LAST-MIRRORED-OFFSET", "EPOCH",
+    assert lines[1].startswith("1 topic is writable on the destination."), lines
+    assert lines[3].split() == ["TOPIC", "PARTITION", "LAST-MIRRORED-OFFSET", "EPOCH",
                                 "RECORDS-LOST"]
     # On a busy machine, the source's second response may miss the tool's timeout.
     lost = ["0"]
@@ -336,7 +337,7 @@ def test_stop_waits_and_prints_a_summary(cli, source, unique):
     assert "  2 of 2 partitions" in notes
     assert "\nThe source is alive: it answered at 2" in done.stderr, notes
     assert notes[-1] == f"The last sync found no offsets of consumer groups to copy in {topic}."
-    for row, line in zip(before, lines[2:], strict=True):
+    for row, line in zip(before, lines[4:], strict=True):
         last = row["sourceOffset"] - 1
         assert line.split()[:3] == [topic, str(row["partition"]), str(last)], lines
         assert line.split()[4:] == lost

@@ -47,7 +47,13 @@ pub fn headline(assessment: &Assessment, clusters: Clusters) -> String {
 }
 
 /// The lines below the [`headline`]: what does not work, the warnings, and what would be lost.
-pub fn forecast(standby: &Standby, assessment: &Assessment, clusters: Clusters) -> Vec<Line> {
+/// If it is verbose, it also says where the groups with the most to read resume.
+pub fn forecast(
+    standby: &Standby,
+    assessment: &Assessment,
+    verbosity: Verbosity,
+    clusters: Clusters,
+) -> Vec<Line> {
     let destination = clusters.destination;
     let Assessment { working, unavailable, preview, .. } = assessment;
     let mut lines = Vec::new();
@@ -73,7 +79,9 @@ pub fn forecast(standby: &Standby, assessment: &Assessment, clusters: Clusters) 
     if let Some(report) = assessment.report() {
         let mut copy = vec![Line::Plain(format!("This is what {destination} has:"))];
         copy.extend(losses(report, clusters));
-        copy.extend(groups(report, clusters));
+        if verbosity == Verbosity::Verbose {
+            copy.extend(lay_out(&wording::resume::groups(report, Verbosity::Normal), clusters));
+        }
         // While the source works, the warning of further writes matters more than the losses.
         let sections = if working.is_empty() {
             [copy, warnings(report, clusters)]
@@ -83,11 +91,6 @@ pub fn forecast(standby: &Standby, assessment: &Assessment, clusters: Clusters) 
         lines.extend(sections.concat());
     }
     lines
-}
-
-/// Where the groups with the most to read resume.
-pub fn groups(report: &StopSummary, clusters: Clusters) -> Vec<Line> {
-    lay_out(&wording::resume::groups(report, Verbosity::Normal), clusters)
 }
 
 /// Names the topics that a failover leaves read-only.

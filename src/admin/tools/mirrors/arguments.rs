@@ -105,7 +105,8 @@ pub struct Arguments {
     #[arg(long)]
     pub(super) json: bool,
 
-    /// Also print times, advice, progress, and whether applications could fail over
+    /// Also print times, advice, progress, the whole report of a stop, and whether applications
+    /// could fail over
     #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) verbose: bool,
     /// Group ids, comma-separated, instead of --topics. --stop moves these groups to the

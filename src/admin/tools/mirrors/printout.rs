@@ -105,6 +105,13 @@ impl Messages {
         self.lines.push(line);
     }
 
+    /// Puts lines before all others. They are only for people, and need no `--verbose`.
+    pub fn begin_with(&mut self, lines: &[String]) {
+        for all in [&mut self.lines, &mut self.warnings] {
+            all.splice(..0, lines.iter().cloned());
+        }
+    }
+
     /// Makes the lines added so far print even without `--verbose`.
     pub fn show_all(&mut self) {
         self.warnings.clone_from(&self.lines);

@@ -10,6 +10,7 @@ use operations::note::Mode;
 use operations::notice::Notice;
 use operations::request::TopicRequest;
 use operations::stop::drain::DrainProgress;
+use operations::stop::report::StopSummary;
 use operations::stop::{self, Stopped};
 use wording::check::further_warnings;
 use wording::importance::Verbosity;
@@ -70,6 +71,12 @@ pub(super) async fn run(
         notes.show_all();
     }
 
+    // Without --wait, standard output has only what KIP-1279 defines.
+    let opening = wording::stop::opening(&stopped, verbosity);
+    if mode == StopMode::Briefly && stopped.report.as_ref().is_some_and(has_losses) {
+        notes.begin_with(&opening);
+    }
+
     // A dry run is verbose in all else, but a thousand groups would bury its forecast.
     let of_groups = if arguments.verbose { Verbosity::Verbose } else { Verbosity::Normal };
     let below = match (mode, &stopped.report) {
@@ -77,12 +84,20 @@ pub(super) async fn run(
             fit(&wording::stop::forecast(&stopped, of_groups), terminal_width())
         }
         (StopMode::UntilStopped | StopMode::Drain { .. }, Some(report)) if !is_json => {
-            table(wording::report::table(report), &[0], terminal_width())
+            let mut text = fit(&opening.join("\n"), terminal_width());
+            if verbosity == Verbosity::Verbose {
+                text += &table(wording::report::table(report), &[0], terminal_width());
+            }
+            text
         }
         (StopMode::Briefly | StopMode::UntilStopped | StopMode::Drain { .. }, _) => String::new(),
     };
     let printout = Printout::new(request.mirror, stopped.outcome);
     Ok(Printout { json, notes, output: format!("{}{below}", printout.output), ..printout })
+}
+
+fn has_losses(report: &StopSummary) -> bool {
+    report.may_reuse_offsets() || report.losses.iter().any(|loss| loss.records().minimum() > 0)
 }
 
 /// Adds the warning that the source is alive, and the warnings that only the mirror's check has.

@@ -47,6 +47,17 @@ pub fn of_notice(notice: &Notice) -> Importance {
         | Notice::OffsetCopyTimeUnknown { .. }
         | Notice::LastCompared { .. } => Importance::Detail,
 
+        // The figures of a stop, which its first lines sum up.
+        Notice::SourceLastHeard { .. }
+        | Notice::TransactionsAborted { .. }
+        | Notice::GroupResumes { .. }
+        | Notice::GroupPosition { .. }
+        | Notice::CommitStored { .. }
+        | Notice::CommitTimeUnknown
+        | Notice::MoreGroups { .. }
+        | Notice::GroupsUnread
+        | Notice::RecordsLost { .. } => Importance::Detail,
+
         // Something is wrong, or data can be lost or exposed.
         Notice::TopicRefused { .. }
         | Notice::SelectionEmpty { .. }
@@ -123,25 +134,16 @@ pub fn of_notice(notice: &Notice) -> Importance {
         | Notice::QuietPeriod { .. }
         | Notice::SourceLeftRunning
         | Notice::SourceStillWritten { .. }
-        | Notice::SourceLastHeard { .. }
         | Notice::HeardAt { .. }
         | Notice::HeardBetween { .. }
         | Notice::StoppedBeforeComparison { .. }
-        | Notice::TransactionsAborted { .. }
         | Notice::TransactionTorn { .. }
         | Notice::RemovalsUnknown { .. }
         | Notice::OffsetsReused { .. }
         | Notice::PartitionRewind { .. }
         | Notice::KnownLoss { .. }
-        | Notice::GroupResumes { .. }
-        | Notice::GroupPosition { .. }
-        | Notice::CommitStored { .. }
-        | Notice::CommitTimeUnknown
-        | Notice::MoreGroups { .. }
-        | Notice::GroupsUnread
         | Notice::RecordsExpire { .. }
         | Notice::RecordsWouldExpire { .. }
-        | Notice::RecordsLost { .. }
         | Notice::StoppedEarly { .. }
         | Notice::StoppedEmpty { .. }
         | Notice::MatchingTopicsUnmirrored { .. }
