@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use mirror::protection::Verdict;
+use standby::backfill::differences::ChangeSubject;
 
 use super::names::{Cluster, Feature, Partition, Topic};
 use super::observation::{CommandResult, Observation, Outcome, PartitionView, Report};
@@ -261,9 +262,17 @@ async fn answer(runner: &mut Runner<'_>, line: &str) -> bool {
         runner.take(&step, true).await;
     }
     // A failback leaves some differences to the operator, such as an ACL to remove.
-    let answered = format!("{line} {ANSWERS} --differences");
-    follow(runner, B, &format!("{answered} standby")).await
-        || follow(runner, B, &format!("{answered} kafka")).await
+    let mut answered = format!("{line} {ANSWERS} --differences standby");
+    for _ in ChangeSubject::CHOOSABLE {
+        let outcome = runner.take(&command(B, &answered), true).await;
+        let Outcome::Ran(result) = &outcome else { return false };
+        let staying = result.staying_subjects();
+        if staying.is_empty() {
+            return result.has_succeeded();
+        }
+        answered.extend(staying.into_iter().flat_map(|subject| [",", subject, "=kafka"]));
+    }
+    false
 }
 
 /// Runs a command that the manual prescribes, and says whether it has succeeded.

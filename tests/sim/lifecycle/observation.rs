@@ -277,6 +277,14 @@ impl CommandResult {
     pub fn error(&self) -> &str {
         self.json["errors"][0]["code"].as_str().unwrap_or("other")
     }
+
+    /// The subjects in which a failback says that it cannot make Kafka like the standby.
+    pub fn staying_subjects(&self) -> Vec<&str> {
+        let errors = self.json["errors"].as_array().into_iter().flatten();
+        let staying = errors.filter(|error| error["code"] == "differences-stay");
+        let subjects = staying.filter_map(|error| error["fields"]["subjects"].as_array());
+        subjects.flatten().filter_map(Value::as_str).collect()
+    }
 }
 
 /// What a mirror says about itself.

@@ -123,13 +123,38 @@ impl<'a> Run<'a> {
     /// Whether a failback or a restore has stopped because the operator must choose something.
     fn asks_question(&self) -> bool {
         let questions = [
-            "differences-stay",
             "lost-values-overtaken",
             "source-compacts-more",
             "topics-exist-at-source",
             "unmirrored-topics-changed",
         ];
+        if self.result.error() == "differences-stay" {
+            let subjects = self.result.staying_subjects();
+            return !subjects.is_empty()
+                && subjects.iter().all(|subject| self.differs_in(subject));
+        }
         questions.contains(&self.result.error())
+    }
+
+    /// Whether Kafka has something of a subject that a failback may be unable to remove.
+    fn differs_in(&self, subject: &str) -> bool {
+        let differs = |standby: &PartitionView, kafka: &PartitionView| match subject {
+            "records" => {
+                standby.log.start > kafka.log.start
+                    || !kafka.log.readable_ids().is_subset(&standby.log.readable_ids())
+            }
+            "keys" => standby.log.table() != kafka.log.table(),
+            "groups" => kafka.offsets.keys().any(|group| !standby.offsets.contains_key(group)),
+            // An observation shows who may read, but not the ACLs.
+            "acls" => !self.ledger.has_own_acls.is_empty(),
+            _ => false,
+        };
+        [self.event.before, self.event.after].into_iter().any(|view| {
+            view.on(self.cluster).any(|(partition, standby)| {
+                let kafka = view.get(self.cluster.source(), partition);
+                kafka.is_some_and(|kafka| differs(standby, kafka))
+            })
+        })
     }
 
     /// Whether a transaction was open. After a power cut, one can hang even without a mirror.

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use mirror::MirroringState::Mirroring;
+use mirror::deletion::{CLEANUP_POLICY, keeps_less, policy_while_waiting};
 use standby::backfill::BackfillCluster;
 use standby::backfill::differences::ChangeSubject;
 
@@ -11,8 +12,11 @@ use super::{Promise, Violation};
 use crate::lifecycle::command_line::CommandLine;
 use crate::lifecycle::ledger::{Event, Ledger};
 use crate::lifecycle::names::{Cluster, Feature, Group, Partition};
-use crate::lifecycle::observation::{Observation, PartitionView, RecordId};
+use crate::lifecycle::observation::{Observation, Outcome, PartitionView, RecordId};
 use crate::lifecycle::steps::HistoryStep;
+
+/// The rule that a difference breaks, and its details.
+type Difference = (&'static str, String);
 
 #[derive(Default)]
 pub struct Moves {
@@ -22,6 +26,8 @@ pub struct Moves {
     unfinished: Option<(CommandLine, Observation)>,
     /// The records that B has had or passed, unless a failback has only just brought them.
     known_to_standby: BTreeSet<RecordId>,
+    /// The records that applications have written on B since their topic's last failover.
+    written_on_standby: BTreeSet<RecordId>,
 }
 
 /// One partition that a command has moved.
@@ -34,7 +40,7 @@ struct Move<'a> {
     found: &'a PartitionView,
     before: &'a Observation,
     ledger: &'a Ledger,
-    known_to_standby: &'a BTreeSet<RecordId>,
+    earlier: &'a Moves,
 }
 
 impl Promise for Moves {
@@ -47,7 +53,7 @@ impl Promise for Moves {
         };
         let before = unfinished.as_ref().map_or(event.before, |(_, before)| before);
         let whole = Event { before, ..*event };
-        let moves = moves(&whole, ledger, &self.known_to_standby);
+        let moves = moves(&whole, ledger, self);
         let mut violations: Vec<_> = moves.iter().flat_map(Move::check).collect();
         if command.is_none_or(|command| !command.does(&["failback"])) {
             for (_, view) in event.after.on(Cluster::B) {
@@ -64,12 +70,29 @@ impl Promise for Moves {
             self.unfinished = Some((command.clone(), before.clone()));
         }
 
+        self.note_writes(event, ledger);
         violations.extend(self.check_compaction(event, ledger));
         violations
     }
 }
 
 impl Moves {
+    fn note_writes(&mut self, event: &Event<'_>, ledger: &Ledger) {
+        let has_failed_over = |view: &Observation, partition| {
+            view.get(Cluster::B, partition).is_some_and(PartitionView::is_writable)
+        };
+        if let Outcome::Wrote { sent, .. } = event.outcome
+            && event.step.cluster() == Some(Cluster::B)
+        {
+            let own = sent.iter().filter(|record| has_failed_over(event.before, record.partition));
+            self.written_on_standby.extend(own.map(|record| record.id));
+        }
+        if self.unfinished.is_none() {
+            self.written_on_standby
+                .retain(|id| has_failed_over(event.after, ledger.records[id].partition));
+        }
+    }
+
     /// Two `compact` steps in a row remove the tombstones of a topic that awaits no failback.
     fn check_compaction(&mut self, event: &Event<'_>, ledger: &Ledger) -> Option<Violation> {
         let overdue = self.overdue.take();
@@ -108,11 +131,7 @@ fn only_delays(step: &HistoryStep) -> bool {
     )
 }
 
-fn moves<'a>(
-    event: &Event<'a>,
-    ledger: &'a Ledger,
-    known_to_standby: &'a BTreeSet<RecordId>,
-) -> Vec<Move<'a>> {
+fn moves<'a>(event: &Event<'a>, ledger: &'a Ledger, earlier: &'a Moves) -> Vec<Move<'a>> {
     let Some((cluster, command, result)) = event.command() else { return Vec::new() };
     let is_failback = command.does(&["failback"]);
     if !result.has_succeeded() || !(is_failback || command.drains()) {
@@ -138,7 +157,7 @@ fn moves<'a>(
             found,
             before: event.before,
             ledger,
-            known_to_standby,
+            earlier,
         })
     };
     event.before.on(cluster).filter_map(moved).collect()
@@ -157,24 +176,27 @@ impl Move<'_> {
             let details = format!("{partition} has moved from {from} to {to}, but {details}");
             Violation::new(format!("moves/{rule}-after-{direction}"), details)
         };
-        let differences = differences.into_iter().flatten();
-        differences.filter(|(rule, _)| !self.is_chosen(rule)).map(violation).collect()
+        differences.into_iter().flatten().map(violation).collect()
     }
 
-    /// Whether the operator has told the command to leave this kind of difference.
-    fn is_chosen(&self, rule: &str) -> bool {
-        if self.command.has("--deletions") && self.command.has("keep") {
-            return ["deleted-group-back", "policy-differs", "setting-differs"].contains(&rule);
-        }
-        let subject = match rule {
-            "deleted-record-back" => ChangeSubject::Records,
-            "key-differs" | "deleted-key-back" => ChangeSubject::Keys,
-            "deleted-group-back" => ChangeSubject::Groups,
-            "policy-differs" | "setting-differs" => ChangeSubject::Settings,
-            "reader-added" | "reader-missing" => ChangeSubject::Acls,
-            _ => return false,
-        };
+    /// Whether the operator has told a failback to leave Kafka as it is in this subject.
+    fn keeps_kafka(&self, subject: ChangeSubject) -> bool {
         self.command.choice(subject) == Some(BackfillCluster::Source)
+    }
+
+    fn keeps_deletions(&self) -> bool {
+        self.command.has("--deletions") && self.command.has("keep")
+    }
+
+    /// Whether a drain was told to keep the copy's value, and the source's waits for the delay.
+    fn keeps_setting(&self, key: &str, left: &str, found: &str) -> bool {
+        let Some(copy) = self.before.get(self.to, self.partition) else { return false };
+        let had = &copy.settings[key];
+        let has_stayed =
+            found == had || (key == CLEANUP_POLICY && found == policy_while_waiting(had, left));
+        let delay = self.before.setting(self.to, "mirror.deletion.delay.ms");
+        let is_delayed = delay.parse().is_ok_and(|delay: i64| delay > 0);
+        self.keeps_deletions() && is_delayed && keeps_less(key, found, left) && has_stayed
     }
 
     fn is_failback(&self) -> bool {
@@ -183,10 +205,10 @@ impl Move<'_> {
 
     /// A failback deletes nothing on Kafka, so the records stay that the failover did not have.
     fn was_left_behind(&self, id: RecordId) -> bool {
-        self.is_failback() && !self.known_to_standby.contains(&id)
+        self.is_failback() && !self.earlier.known_to_standby.contains(&id)
     }
 
-    fn compare_records(&self) -> Option<(&'static str, String)> {
+    fn compare_records(&self) -> Option<Difference> {
         let Move { ledger, .. } = self;
         let left = self.left.log.readable_ids();
         let found = self.found.log.readable_ids();
@@ -201,32 +223,37 @@ impl Move<'_> {
         if let Some(id) = missing.find(|id| !may_differ(id) && !ledger.deleted.contains(id)) {
             return Some(("record-missing", format!("record {id} is missing")));
         }
-        let id =
-            found.difference(&left).find(|id| !may_differ(id) && !self.was_left_behind(**id))?;
+        let is_kept = |id: &RecordId| {
+            self.was_left_behind(*id)
+                || (ledger.deleted.contains(id) && self.keeps_kafka(ChangeSubject::Records))
+        };
+        let id = found.difference(&left).find(|id| !may_differ(id) && !is_kept(id))?;
         let rule =
             if ledger.deleted.contains(id) { "deleted-record-back" } else { "record-added" };
         Some((rule, format!("it has record {id}")))
     }
 
-    fn compare_keys(&self) -> Option<(&'static str, String)> {
+    fn compare_keys(&self) -> Option<Difference> {
         if self.partition != Partition::Table {
             return None;
         }
         let Move { ledger, left, found, .. } = self;
         let table = left.log.table();
-        let is_overtaken = |key: &u64| {
+        let is_kept = |key: &u64| {
             let mut records = ledger.records.values().rev();
             let newest = records.find(|record| {
                 record.partition == Partition::Table
                     && record.key == *key
                     && ledger.acknowledged.contains(&record.id)
             });
-            newest.is_some_and(|record| self.was_left_behind(record.id))
+            // The backfill copies what was written on the standby, whatever the operator chooses.
+            let is_copied =
+                newest.is_some_and(|record| self.earlier.written_on_standby.contains(&record.id));
+            let is_overtaken = newest.is_some_and(|record| self.was_left_behind(record.id));
+            !is_copied && (is_overtaken || self.keeps_kafka(ChangeSubject::Keys))
         };
-        let key = ledger
-            .differing_keys(&left.log, &found.log)
-            .into_iter()
-            .find(|key| !is_overtaken(key))?;
+        let key =
+            ledger.differing_keys(&left.log, &found.log).into_iter().find(|key| !is_kept(key))?;
         let is_live = table.contains_key(&key);
         Some((
             if is_live { "key-differs" } else { "deleted-key-back" },
@@ -234,20 +261,25 @@ impl Move<'_> {
         ))
     }
 
-    fn compare_settings(&self) -> Option<(&'static str, String)> {
+    fn compare_settings(&self) -> Option<Difference> {
+        if self.keeps_kafka(ChangeSubject::Settings) {
+            return None;
+        }
         let mut settings = self.left.settings.iter().zip(self.found.settings.values());
-        let ((key, left), found) = settings.find(|((_, left), found)| left != found)?;
-        let rule = if key == "cleanup.policy" { "policy-differs" } else { "setting-differs" };
+        let ((key, left), found) = settings
+            .find(|((key, left), found)| left != found && !self.keeps_setting(key, left, found))?;
+        let rule = if key == CLEANUP_POLICY { "policy-differs" } else { "setting-differs" };
         Some((rule, format!("{key} is {found} instead of {left}")))
     }
 
-    fn compare_readers(&self) -> Option<(&'static str, String)> {
+    fn compare_readers(&self) -> Option<Difference> {
         let mirror = if self.is_failback() { self.from } else { self.to };
         let Move { left, found, ledger, .. } = self;
         let checks_acls = [self.from, self.to].iter().all(|one| ledger.setup.has_authorizer(*one));
         // ACLs that an operator has added at the move's end are that cluster's own.
         let has_own_acls = !self.is_failback() && ledger.has_own_acls.contains(&self.to);
-        if !checks_acls || !self.before.copies_acls(mirror) || has_own_acls {
+        let is_kept = self.keeps_kafka(ChangeSubject::Acls);
+        if !checks_acls || !self.before.copies_acls(mirror) || has_own_acls || is_kept {
             return None;
         }
         let user = left.readers.symmetric_difference(&found.readers).next()?;
@@ -256,7 +288,7 @@ impl Move<'_> {
     }
 
     /// The offsets may be others, so it compares the records that the group has yet to read.
-    fn compare_offsets(&self, group: Group) -> Option<(&'static str, String)> {
+    fn compare_offsets(&self, group: Group) -> Option<Difference> {
         let Move { left, found, ledger, .. } = *self;
         let mirror = if self.is_failback() { self.from } else { self.to };
         let is_moved = ledger.last_commit.get(&(group, self.partition)) == Some(&Some(self.from))
@@ -276,7 +308,9 @@ impl Move<'_> {
             let records = view.log.readable().filter(|(offset, _)| *offset >= position);
             Some(records.map(|(_, record)| record.id).filter(|id| shared.contains(id)).collect())
         };
+        let is_kept = self.keeps_deletions() || self.keeps_kafka(ChangeSubject::Groups);
         let rule = match (unread(left), unread(found)) {
+            (None, Some(_)) if is_kept => return None,
             (None, Some(_)) => "deleted-group-back",
             (Some(_), None) => "offset-missing",
             (left, found) if left != found => "offset-differs",

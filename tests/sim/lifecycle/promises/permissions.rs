@@ -88,7 +88,6 @@ impl Permissions {
         });
         let changes_acls = |cluster| match *event.step {
             HistoryStep::Deny(target, ..) | HistoryStep::Revoke(target, ..) => target == cluster,
-            _ if takes_acls && cluster == Cluster::A => true,
             _ => event.step.damaged_cluster() == Some(cluster),
         };
         for (cluster, partition, before) in event.before.all() {
@@ -98,6 +97,13 @@ impl Permissions {
             }
             let topic = partition.topic();
             for &user in before.readers.difference(&after.readers) {
+                // A failback brings the standby's denials along, but it removes no ACL.
+                let standby = event.before.get(Cluster::B, partition);
+                let is_denied_on_standby =
+                    standby.is_some_and(|view| !view.readers.contains(&user));
+                if takes_acls && cluster == Cluster::A && is_denied_on_standby {
+                    continue;
+                }
                 let has_moved = before.is(Stopped) && after.is(Stopped);
                 let is_denied =
                     Cluster::ALL.iter().any(|any| covers(&self.denials, *any, user, topic));
