@@ -18,7 +18,7 @@ use Cluster::{A, B};
 /// How often the operator reads the verdict, and acts on it.
 const ROUNDS_MAX: usize = 8;
 
-const DRAIN: &str = "--drain --deletions apply --quiet-period 1s --timeout 20s";
+const DRAIN: &str = "--drain --quiet-period 1s --timeout 20s";
 const GIVE_UP: &str = "--discard-local-records --export FILE";
 const FAILBACK_OPTIONS: &str = "--from SOURCE --quiet-period 1s --timeout 20s";
 
@@ -52,12 +52,22 @@ pub async fn run(runner: &mut Runner<'_>) {
         }
         runner.check(true).await;
     }
-    let drain = if runner.ledger.setup.has(Feature::Standby) {
-        "standby switchover --deletions apply --timeout 70s".to_owned()
+    let line = if runner.ledger.setup.has(Feature::Standby) {
+        "standby switchover --timeout 70s".to_owned()
     } else {
         format!("kafka-mirrors --stop --topics .* {DRAIN}")
     };
-    runner.take(&command(B, &drain), false).await;
+    Box::pin(drain(runner, B, &line)).await;
+}
+
+/// Runs a drain, applies the deletions if it asks about any, and says whether it has succeeded.
+async fn drain(runner: &mut Runner<'_>, cluster: Cluster, line: &str) -> bool {
+    let mut outcome = runner.take(&command(cluster, line), false).await;
+    if matches!(&outcome, Outcome::Ran(result) if result.asks_about_deletions()) {
+        let answered = command(cluster, &format!("{line} --deletions apply"));
+        outcome = runner.take(&answered, false).await;
+    }
+    succeeded(&outcome)
 }
 
 /// Returns the topics that have failed over to A, and says whether that has worked.
@@ -104,9 +114,8 @@ async fn end_mirror_on_a(runner: &mut Runner<'_>) -> bool {
         return true;
     }
     // A paused or failed copy cannot be drained.
-    let drain = command(A, &format!("kafka-mirrors --stop --topics {topics} {DRAIN}"));
-    succeeded(&runner.take(&drain, false).await)
-        || follow(runner, A, &format!("kafka-mirrors --stop --topics {topics}")).await
+    let stop = format!("kafka-mirrors --stop --topics {topics}");
+    Box::pin(drain(runner, A, &format!("{stop} {DRAIN}"))).await || follow(runner, A, &stop).await
 }
 
 /// Returns whether the mirror has become READY.

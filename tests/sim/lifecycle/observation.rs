@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use super::command_line::matches;
 use super::names::{Cluster, Group, Partition, Topic, User};
+use crate::harness::mirroring::kafka_tools::unwrapped;
 
 /// Numbers the records of a history in the order in which they were sent.
 pub type RecordId = u64;
@@ -276,6 +277,13 @@ impl CommandResult {
     /// The code of its first error.
     pub fn error(&self) -> &str {
         self.json["errors"][0]["code"].as_str().unwrap_or("other")
+    }
+
+    /// Whether a drain asks for `--deletions`. Without `--json`, only its text says so.
+    pub fn asks_about_deletions(&self) -> bool {
+        let names_option = unwrapped(&self.messages).contains("--deletions apply");
+        self.error() == "deletions-wait"
+            || (self.json.is_null() && !self.has_succeeded() && names_option)
     }
 
     /// The subjects in which a failback says that it cannot make Kafka like the standby.

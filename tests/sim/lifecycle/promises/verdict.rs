@@ -54,8 +54,14 @@ impl Promise for TrueVerdict {
             && can_drain(cluster, command, event.before, ledger)
             && !result.has_succeeded()
         {
-            let details = format!("`{command}` has failed at READY: {}", result.messages);
-            violations.push(Violation::new("verdict/drain-fails-at-ready", details));
+            let may_ask = !command.has("--deletions") && has_deletions(cluster, event.before);
+            if may_ask && result.asks_about_deletions() {
+                // The question has changed nothing, so a drain with an answer must succeed.
+                self.ready.insert(cluster);
+            } else {
+                let details = format!("`{command}` has failed at READY: {}", result.messages);
+                violations.push(Violation::new("verdict/drain-fails-at-ready", details));
+            }
         }
         violations
     }
@@ -137,7 +143,6 @@ fn can_drain(
     command.drains()
         && Partition::ALL.iter().all(|partition| command.selects(partition.topic()))
         && ledger.faults.is_healthy(cluster)
-        && (command.has("--deletions") || !has_deletions(cluster, view))
         && ledger.members.is_empty()
         && view.on(source).all(|(_, view)| view.log.stable_end == view.log.end)
 }
