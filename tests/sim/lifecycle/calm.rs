@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use mirror::problem::Problem;
 use mirror::protection::Verdict;
 use standby::backfill::differences::ChangeSubject;
 
@@ -174,8 +175,11 @@ fn decide(runner: &Runner<'_>, report: &Report) -> Decision {
         return if can_restore { Decision::Restore } else { Decision::Impossible };
     }
 
-    if has(&["groups-clash"]) {
-        return Decision::Steps(vec![command(B, "kafka-mirrors --stop --groups billing,audit")]);
+    for finding in &report.readiness.findings {
+        if let Problem::GroupsClash { groups } = &finding.problem {
+            let stop = format!("kafka-mirrors --stop --groups {}", groups.items.join(","));
+            return Decision::Steps(vec![command(B, &stop)]);
+        }
     }
 
     let mut steps = Vec::new();

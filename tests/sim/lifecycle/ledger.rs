@@ -365,6 +365,11 @@ impl Ledger {
         let is_full_failback = command.does(&["failback"])
             && event.before.on(cluster).all(|(_, view)| view.is_writable())
             && event.after.on(cluster).all(|(_, view)| view.is_copy());
+        // `kafka-mirrors` has no exit code for a refusal. Only a fault leaves a failure in doubt.
+        let is_refused = matches!(event.step, HistoryStep::Run(..))
+            && result.exit_code.is_some()
+            && !result.has_succeeded()
+            && self.faults.degraded.is_empty();
 
         for &group in Group::ALL {
             let has_progress = event.before.on(cluster).any(|(partition, view)| {
@@ -374,7 +379,7 @@ impl Ledger {
             });
             let is_taken_along =
                 is_full_failback && has_progress && !event.before.excludes_group(cluster, group);
-            if command.moves("--stop", group) {
+            if command.moves("--stop", group) && !is_refused {
                 self.moved_groups.insert((cluster, group));
             } else if result.has_succeeded() && (command.moves("--start", group) || is_taken_along)
             {

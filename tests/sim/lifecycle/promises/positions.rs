@@ -6,14 +6,14 @@ mod outputs;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mirror::MirroringState::{Mirroring, Paused};
+use mirror::MirroringState::{Mirroring, Paused, Stopping, Unknown};
 use protocol::error_code::ErrorCode;
 
 use self::outputs::Outputs;
 use super::{Pairing, Promise, Rest, Violation, is_ready, pairings};
 use crate::lifecycle::ledger::{Event, Ledger};
 use crate::lifecycle::names::{Cluster, Group, Partition};
-use crate::lifecycle::observation::{Consumption, Observation, Outcome, RecordId};
+use crate::lifecycle::observation::{Consumption, Observation, Outcome, PartitionView, RecordId};
 use crate::lifecycle::steps::HistoryStep;
 
 /// `offsets.retention.minutes`, less a margin.
@@ -27,6 +27,8 @@ pub struct Positions {
     claims: BTreeMap<(Cluster, Group, Partition), Claim>,
     /// The clusters whose source is sure to say which groups it has.
     answered: BTreeSet<Cluster>,
+    /// Whether a failback has begun, and has been neither completed nor cancelled.
+    is_failing_back: bool,
     outputs: Outputs,
 }
 
@@ -56,9 +58,11 @@ impl Promise for Positions {
         let mut violations = Vec::new();
         if let Some((cluster, consumption)) = event.consumption() {
             self.note(event, cluster, consumption);
-            violations.extend(check_member(event.before, cluster, consumption));
+            violations.extend(self.check_member(event, cluster, consumption));
         }
 
+        self.release_followed_claims(event, ledger);
+        self.note_failback(event);
         self.note_answers(event, ledger);
         violations.extend(self.check_claims(event.after));
         violations.extend(self.check_skips(event.after, ledger));
@@ -135,26 +139,42 @@ impl Positions {
 
     /// A source is sure to answer from a calm check or start on, until anything disturbs it.
     fn note_answers(&mut self, event: &Event<'_>, ledger: &Ledger) {
-        use HistoryStep::{Configure, Consume, Join, Leave, Reset, Wait, Write};
-
         let is_calm = |cluster: &Cluster| {
             ledger.faults.is_healthy(*cluster) && ledger.faults.quirks.is_empty()
         };
         if let Outcome::Checked(reports) = event.outcome {
-            self.answered = reports.keys().copied().filter(is_calm).collect();
-            self.answered.retain(|cluster| is_ready(reports, *cluster));
+            let ready = reports.keys().copied().filter(|cluster| is_ready(reports, *cluster));
+            self.answered.extend(ready.filter(is_calm));
         } else if let Some((cluster, command, result)) = event.command() {
             if result.has_succeeded() && command.does(&["--start"]) && command.has("--wait") {
                 self.answered.extend([cluster].into_iter().filter(is_calm));
-            } else if !command.has("--groups") {
-                self.answered.clear();
+            } else if !command.has("--groups") && !command.only_reads() {
+                self.answered.remove(&cluster);
             }
-        } else if !matches!(
-            event.step,
-            Configure(..) | Consume(..) | Join(..) | Leave(_) | Reset(..) | Wait(_) | Write(..)
-        ) {
+        } else if is_disturbance(event.step) {
             self.answered.clear();
         }
+    }
+
+    fn note_failback(&mut self, event: &Event<'_>) {
+        let Some((Cluster::B, command, result)) = event.command() else { return };
+        if command.does(&["failback"]) && !result.is_refusal() {
+            self.is_failing_back = !result.has_succeeded() || command.has("--until");
+        } else if command.does(&["failover"]) && result.has_succeeded() {
+            self.is_failing_back = false;
+        }
+    }
+
+    /// Forgets the commits in a copy that a setting has made it give up for its source's state.
+    fn release_followed_claims(&mut self, event: &Event<'_>, ledger: &Ledger) {
+        self.claims.retain(|&(cluster, group, partition), claim| {
+            let is_of_copy =
+                matches!(claim.circumstance, Circumstance::Excluded | Circumstance::Local);
+            let is_copy = event.after.get(cluster, partition).is_some_and(PartitionView::is_copy);
+            let is_released = is_truncated(event, ledger, cluster, partition, claim.offset)
+                || is_replaced_by_forwarding(event, cluster, group, partition);
+            !(is_of_copy && is_copy && is_released)
+        });
     }
 
     /// Forgets the commits that their cluster has lost, or that an operator has handed over.
@@ -177,16 +197,7 @@ impl Positions {
                 return false;
             }
 
-            // These settings make a copy share the group, or lose what its source loses.
             let is_excluded = event.after.excludes_group(cluster, group);
-            let follows_source = (event.after.forwards(cluster) && !is_excluded)
-                || event.after.setting(cluster, "mirror.follow.truncation") == "true";
-            let is_of_copy =
-                matches!(claim.circumstance, Circumstance::Excluded | Circumstance::Local);
-            if is_of_copy && follows_source && after.is_copy() {
-                return false;
-            }
-
             let is_moved_back = event.command().is_some_and(|(target, command, result)| {
                 target == cluster && command.moves("--start", group) && result.has_succeeded()
             });
@@ -197,7 +208,8 @@ impl Positions {
                 claim.circumstance = Circumstance::StartedAgain;
                 let source = event.before.get(cluster.source(), partition);
                 let position = source.and_then(|source| source.position(group));
-                return position.is_some_and(|position| position < claim.offset);
+                // A return without consent must not cost the only progress that a group has.
+                return position.map_or(is_moved_back, |position| position < claim.offset);
             }
             true
         });
@@ -262,25 +274,89 @@ impl Positions {
             })
         })
     }
+
+    fn check_member(
+        &self,
+        event: &Event<'_>,
+        cluster: Cluster,
+        consumption: &Consumption,
+    ) -> Option<Violation> {
+        let Consumption { group, partition, answer, was_assigned, .. } = *consumption;
+        let Event { before, after, .. } = *event;
+        // A forwarded commit waits for the source, and a stop, start or failback takes a moment.
+        let is_moving = |one: Partition| {
+            let Some(view) = before.get(cluster, one) else { return false };
+            let is_starting = after.get(cluster, one).is_some_and(|view| !view.is_writable());
+            view.is(Stopping)
+                || view.is(Unknown)
+                || (view.is_writable() && (is_starting || self.is_failing_back))
+        };
+        let forwards =
+            before.forwards(cluster) && before.on(cluster).any(|(_, view)| view.is_copy());
+        let may_wait = forwards || partition.topic().partitions().any(is_moving);
+        let kind = match answer {
+            ErrorCode::GroupAuthorizationFailed => "positions/member-cannot-commit",
+            ErrorCode::CoordinatorLoadInProgress if !may_wait => {
+                "positions/member-stalls-in-commit"
+            }
+            _ => return None,
+        };
+        let details =
+            format!("{group} has got {partition} on {cluster}, and its commit {answer:?}");
+        was_assigned.then(|| Violation::new(kind, details))
+    }
 }
 
-fn check_member(
-    view: &Observation,
-    cluster: Cluster,
-    consumption: &Consumption,
-) -> Option<Violation> {
-    let Consumption { group, partition, answer, was_assigned, .. } = *consumption;
-    // A forwarded commit waits for the source, and a stop or a failback takes a moment.
-    let mut partitions = partition.topic().partitions();
-    let is_copy = partitions.all(|one| view.get(cluster, one).is_some_and(|one| one.is_copy()));
-    let may_wait = view.forwards(cluster) || !is_copy;
-    let kind = match answer {
-        ErrorCode::GroupAuthorizationFailed => "positions/member-cannot-commit",
-        ErrorCode::CoordinatorLoadInProgress if !may_wait => "positions/member-stalls-in-commit",
-        _ => return None,
+/// Whether a step can keep a source's answers from a mirror for a while.
+fn is_disturbance(step: &HistoryStep) -> bool {
+    use HistoryStep::{
+        Behave, Cut, Delay, DeleteTopic, Elect, Kill, Nemesis, Outage, Reassign, ReplaceDisk,
+        Restart, SlowLink, StopNode,
     };
-    let details = format!("{group} has got {partition} on {cluster}, and its commit {answer:?}");
-    was_assigned.then(|| Violation::new(kind, details))
+
+    let hinders_link = matches!(step, Behave(_) | Cut(_) | Delay(..) | Outage(_) | SlowLink(..));
+    let stops_parts =
+        matches!(step, Elect(..) | Kill(..) | Nemesis(_) | Restart(_) | StopNode(..));
+    let removes_logs = matches!(step, DeleteTopic(..) | Reassign(_) | ReplaceDisk(..));
+    hinders_link || stops_parts || removes_logs || step.damaged_cluster().is_some()
+}
+
+/// Whether a copy follows truncations, and its source has lost some of its log below `offset`.
+fn is_truncated(
+    event: &Event<'_>,
+    ledger: &Ledger,
+    cluster: Cluster,
+    partition: Partition,
+    offset: i64,
+) -> bool {
+    let follows = [event.before, event.after]
+        .iter()
+        .any(|view| view.setting(cluster, "mirror.follow.truncation") == "true");
+    let Some(copy) = event.before.get(cluster, partition) else { return false };
+    let Some(original) = event.after.get(cluster.source(), partition) else { return false };
+    let below = |view: &PartitionView| -> Vec<_> {
+        let records = view.log.records.range(..offset);
+        records.map(|(at, record)| (*at, record.id)).collect()
+    };
+    let is_lost = original.log.end < offset || below(copy) != below(original);
+    follows && ledger.may_diverge(cluster) && is_lost
+}
+
+/// Whether a cluster forwards a group's commits, and the source has got a new one.
+fn is_replaced_by_forwarding(
+    event: &Event<'_>,
+    cluster: Cluster,
+    group: Group,
+    partition: Partition,
+) -> bool {
+    let at_source = |view: &Observation| {
+        view.get(cluster.source(), partition).and_then(|view| view.offsets.get(&group).copied())
+    };
+    let is_sent = event.consumption().is_some_and(|(target, sent)| {
+        (target, sent.group, sent.partition) == (cluster, group, partition)
+    });
+    let forwards = event.after.forwards(cluster) && !event.after.excludes_group(cluster, group);
+    forwards && (is_sent || at_source(event.before) != at_source(event.after))
 }
 
 /// Whether the cluster has a complete copy of every partition that its mirror selects.
