@@ -1,6 +1,6 @@
 //! The promises of `src/guides/mirroring/promises.md`, with one checker each. A checker reads only
-//! the steps, their answers and the observations. It excuses what that page does, and some
-//! further cases that its own code names, such as a skip after a cluster has lost its tail.
+//! the steps, their answers and the observations. It excuses only what that page does, or
+//! what a command has asked about.
 
 mod commands;
 mod keys;
