@@ -19,6 +19,7 @@ use client::admin::group::commits::{Commits, Committer, GroupCommit};
 use client::admin::offsets::{OffsetSpec, topic_names};
 use client::text::plural;
 use futures_util::future::BoxFuture;
+use mirror::offset_ownership::Ruling;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use registry::{Registry, RegistryState};
 use schemas::Schema;
@@ -311,6 +312,23 @@ impl Encoder {
     }
 }
 
+/// The response to a commit has no room for a reason. `mirror` copies one of the group's topics.
+fn refused_reset(error: &client::Error, group: &str, mirror: Option<&str>) -> Error {
+    let Some(mirror) = mirror else { return failed(error) };
+    let advice = if error.code() == Some(Ruling::Refuse.code()) {
+        "Reset them on the source"
+    } else if error.code() == Some(Ruling::Retry.code()) {
+        "The source does not respond, or a drain or a stop is running. Try again later"
+    } else {
+        return failed(error);
+    };
+    failed(format!(
+        "the mirror '{mirror}' copies this group's offsets, and its source owns them until the \
+         topics are stopped. {advice}, or first move the group here with `kafka-mirrors --stop \
+         --groups {group} --mirror {mirror}`"
+    ))
+}
+
 /// Returns the new offsets, such as `orders-0@42`.
 async fn reset_offsets(
     console: &Console,
@@ -345,6 +363,10 @@ async fn reset_offsets(
     }
     let ends = Box::pin(admin.offsets(&partitions, end)).await.map_err(failed)?;
     let targets = Box::pin(admin.offsets(&partitions, target)).await.map_err(failed)?;
+    let mirror = partitions.iter().find_map(|partition| {
+        let topic = image.topics.by_name(&partition.topic).filter(|topic| topic.is_read_only())?;
+        topics::mirror(topic)
+    });
     let mut commits = Commits::new();
     for partition in partitions {
         let no_leader =
@@ -355,7 +377,8 @@ async fn reset_offsets(
         commits.insert(partition, GroupCommit { offset, leader_epoch: -1 });
     }
     let handle = admin.group(&id).of_type(group.group_type);
-    Box::pin(handle.commit(&Committer::OUTSIDER, &commits)).await.map_err(failed)?;
+    let committed = Box::pin(handle.commit(&Committer::OUTSIDER, &commits)).await;
+    committed.map_err(|error| refused_reset(&error, &id, mirror.as_deref()))?;
     Ok(commits
         .iter()
         .map(|(partition, commit)| format!("{partition}@{}", commit.offset))

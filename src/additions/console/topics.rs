@@ -197,7 +197,7 @@ pub fn partitions(topic: &TopicImage) -> impl Iterator<Item = TopicPartition> {
         .map(|index| TopicPartition { topic: topic.name.clone(), partition: *index })
 }
 
-fn mirror(topic: &TopicImage) -> Option<String> {
+pub fn mirror(topic: &TopicImage) -> Option<String> {
     topic.mirror.as_ref().map(|membership| membership.mirror.to_string())
 }
 
