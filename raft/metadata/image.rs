@@ -17,6 +17,7 @@ mod snapshot;
 mod topics;
 
 pub use cluster::ClusterImage;
+pub(crate) use configs::UNCLEAN_ELECTION;
 pub use configs::{ConfigResource, ConfigsImage, ExplicitSettings};
 pub use last_known::LastKnownImage;
 pub use logs::Logs;

@@ -27,9 +27,6 @@ pub use elections::ELECTIONS_MAX;
 pub(crate) use leadership::BrokerStatus;
 pub use survivors::SurvivorProposal;
 
-/// The setting that allows leaders that may lack committed records.
-const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
-
 impl MetadataImage {
     /// The partition changes that follow from a broker's new status, which `status` gives for each
     /// of its replicas.

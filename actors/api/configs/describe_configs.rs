@@ -88,19 +88,6 @@ pub fn is_listed(resource_type: i8, setting: &SettingDescription) -> bool {
     }
 }
 
-/// An internal topic does not inherit unclean elections.
-fn describe_topic(
-    image: &MetadataImage,
-    name: &str,
-    broker: &DynamicConfig,
-) -> Vec<SettingDescription> {
-    let mut own = image.configs.topic_settings(name).clone();
-    if raft::is_internal(name) && broker.topic_defaults.unclean_leader_election_enable {
-        own.entry("unclean.leader.election.enable".to_owned()).or_insert("false".to_owned());
-    }
-    config::describe_topic(&own, broker)
-}
-
 fn describe(
     context: &RequestContext,
     image: &MetadataImage,
@@ -116,7 +103,7 @@ fn describe(
             if image.topics.by_name(name).is_none() {
                 return Err(Error::from_code(ErrorCode::UnknownTopicOrPartition));
             }
-            Ok(describe_topic(image, name, context.broker.host.settings().broker()))
+            Ok(image.configs.describe_topic(name, context.broker.host.settings().broker()))
         }
         Some(ResourceKind::Broker) if name.is_empty() => all_brokers(context, image),
         Some(ResourceKind::Broker) => {

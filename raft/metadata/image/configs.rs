@@ -1,15 +1,20 @@
 //! Explicitly set configuration, by resource. Defaults and types are in the config crate.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use config::BOOTSTRAP_PORT;
+use config::{BOOTSTRAP_PORT, DynamicConfig, SettingDescription};
 use imbl::OrdMap;
 
 use super::MetadataImage;
 use crate::metadata::acl::ACL_INCLUDE;
+use crate::metadata::internal_topics::is_internal;
 use crate::metadata::records::{ConfigRecord, MirrorClientsRedirected, ResourceKind};
+
+/// The setting that allows leaders that may lack committed records.
+pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
 /// Explicitly set keys and values, in the form the config crate takes.
 pub type ExplicitSettings = BTreeMap<String, String>;
@@ -76,6 +81,26 @@ impl ConfigsImage {
     /// A topic's explicit settings; empty if it has none.
     pub fn topic_settings(&self, name: &str) -> &ExplicitSettings {
         self.settings(ResourceKind::Topic, name)
+    }
+
+    /// The settings that a topic does not inherit from the brokers. An internal topic never
+    /// inherits unclean elections, because they would undo its coordinators' decisions.
+    pub(crate) fn topic_overrides(
+        &self,
+        name: &str,
+        is_unclean_by_default: bool,
+    ) -> Cow<'_, ExplicitSettings> {
+        let mut own = Cow::Borrowed(self.topic_settings(name));
+        if is_unclean_by_default && is_internal(name) && !own.contains_key(UNCLEAN_ELECTION) {
+            own.to_mut().insert(UNCLEAN_ELECTION.to_owned(), "false".to_owned());
+        }
+        own
+    }
+
+    /// All settings of a topic, including those that it inherits from this broker.
+    pub fn describe_topic(&self, name: &str, broker: &DynamicConfig) -> Vec<SettingDescription> {
+        let own = self.topic_overrides(name, broker.topic_defaults.unclean_leader_election_enable);
+        config::describe_topic(&own, broker)
     }
 
     /// The explicit value of one key of a resource.

@@ -11,10 +11,9 @@ use protocol::messages::{
     elect_leaders_response::{PartitionResult, ReplicaElectionResult},
 };
 
-use super::UNCLEAN_ELECTION;
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
-use crate::metadata::image::{MetadataImage, PartitionImage, TopicImage};
+use crate::metadata::image::{MetadataImage, PartitionImage, TopicImage, UNCLEAN_ELECTION};
 use crate::metadata::records::{MetadataRecord, PartitionChange, ResourceKind};
 
 /// Maximum number of automatic elections at once: clients look up their leaders after each.

@@ -25,8 +25,7 @@ use std::cmp::Reverse;
 
 use protocol::ids::{NodeId, Offset, TopicIdPartition};
 
-use super::UNCLEAN_ELECTION;
-use crate::metadata::image::{MetadataImage, PartitionImage, Site, TopicImage};
+use crate::metadata::image::{MetadataImage, PartitionImage, Site, TopicImage, UNCLEAN_ELECTION};
 use crate::metadata::internal_topics::MIRROR_STATE;
 use crate::metadata::records::{
     LastKnownReplica, PartitionChange, ReplicaFault, ResourceKind, TruncationCause,
@@ -164,17 +163,14 @@ impl MetadataImage {
     }
 
     /// Whether a topic allows leaders that may lack committed records. A replacement does:
-    /// nobody reads it, and its logs are verified before they are swapped. An internal topic does
-    /// not inherit that from the brokers, because it would undo its coordinators' decisions.
+    /// nobody reads it, and its logs are verified before they are swapped.
     pub(super) fn is_unclean_allowed(&self, topic: &TopicImage) -> bool {
-        let get = |kind, name: &str| {
-            let value = self.configs.get(kind, name, UNCLEAN_ELECTION)?;
-            Some(value.trim().eq_ignore_ascii_case("true"))
-        };
-        let default = get(ResourceKind::Broker, "").unwrap_or(self.allows_unclean_by_default);
-        let inherited = default && !crate::is_internal(&topic.name);
+        let is_true = |value: &str| value.trim().eq_ignore_ascii_case("true");
+        let default = self.configs.get(ResourceKind::Broker, "", UNCLEAN_ELECTION);
+        let default = default.map_or(self.allows_unclean_by_default, is_true);
+        let own = self.configs.topic_overrides(&topic.name, default);
         topic.policy.replaces.is_some()
-            || get(ResourceKind::Topic, &topic.name).unwrap_or(inherited)
+            || own.get(UNCLEAN_ELECTION).map_or(default, |value| is_true(value))
     }
 }
 

@@ -202,9 +202,8 @@ pub fn mirror(topic: &TopicImage) -> Option<String> {
 }
 
 fn settings(scan: &ClusterScan<'_>, topic: &str) -> Vec<TopicSetting> {
-    let own = scan.image.configs.topic_settings(topic);
     let of_broker = scan.broker.host.settings();
-    let described = config::describe_topic(own, of_broker.broker()).into_iter();
+    let described = scan.image.configs.describe_topic(topic, of_broker.broker()).into_iter();
     described
         .map(|setting| TopicSetting {
             is_default: setting.source != config::SettingSource::DynamicTopic,
