@@ -32,7 +32,7 @@ use std::sync::Arc;
 use chaos_api::ActorKind;
 use coordinator::shares::ShareMachine;
 use coordinator::{GroupMachine, MirrorStateMachine, TransactionMachine};
-use protocol::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, NodeId, PartitionIndex, TopicId, TopicIdPartition};
 use ractor::{ActorCell, ActorRef};
 use raft::{MetadataDelta, MetadataImage};
 
@@ -105,6 +105,11 @@ impl ShardId {
             ShardKind::Share => ActorKind::ShareCoordinator,
         };
         kind.named(self.partition)
+    }
+
+    /// The path of its actor while this node leads it.
+    pub fn actor_path(self, node: NodeId) -> String {
+        crate::supervision::tree::path(node, &self.actor_name())
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use actors::coordinators::{ShardId, ShardKind, locate};
 use axum::Json;
 use axum::extract::State;
 use chaos_api::{Error, ErrorKind};
@@ -12,7 +13,7 @@ use client::admin::group::commits::Commits;
 use client::admin::group::description::GroupDescription;
 use client::admin::offsets::{OffsetMap, OffsetSpec, topic_names};
 use futures_util::future::join_all;
-use protocol::ids::TopicPartition;
+use protocol::ids::{NodeId, TopicPartition};
 use protocol::messages::DescribeLogDirsRequest;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -60,6 +61,8 @@ pub struct GroupDetails {
     r#type: &'static str,
     state: String,
     coordinator: i32,
+    /// The path of its coordinator among the actors.
+    coordinator_actor: Option<String>,
     assignor: String,
     lag: Option<i64>,
     /// If it has committed nothing: the records in the topics that its members read, at most.
@@ -178,11 +181,16 @@ pub async fn describe(
         host: member.host.clone(),
         partitions: member.assignment.len(),
     });
+    let coordinator_actor = locate::group_partition(&scan.image, &name).map(|partition| {
+        let shard = ShardId { kind: ShardKind::Group, partition };
+        shard.actor_path(NodeId(group.coordinator))
+    });
     Ok(Json(GroupDetails {
         name,
         r#type: group.group_type,
         state: group.state.clone(),
         coordinator: group.coordinator,
+        coordinator_actor,
         assignor: group.assignor.clone(),
         lag: total_lag(&commits, &ends),
         waiting,

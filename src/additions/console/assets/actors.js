@@ -8,7 +8,7 @@ import { UNKNOWN, compare, count, duration, plural } from "./format.js";
 import { recordRestarts } from "./history.js";
 import { Paging, loaded, table } from "./table.js";
 import { timeline } from "./timeline.js";
-import { badge, button, card, empty, heading, icon, name, status } from "./widgets.js";
+import { badge, button, card, empty, heading, icon, name, notice, status } from "./widgets.js";
 
 // The supervisors that start open, and come first: their children are the ones to play with.
 const PROMINENT = /^node\/\d+\/(replicas|mirrors)$/;
@@ -16,7 +16,8 @@ const PROMINENT = /^node\/\d+\/(replicas|mirrors)$/;
 // How long an actor is highlighted after its restart.
 const FRESH_MS = 4000;
 
-export function actorsView() {
+/** With a `path`, it begins with that actor opened. */
+export function actorsView(path) {
   const view = {
     paging: new Paging(),
     // The supervisor whose children are listed in place of the trees.
@@ -26,6 +27,8 @@ export function actorsView() {
     tabStops: new Map(),
   };
   const drawTimeline = timeline();
+  let sought = path;
+  view.paging.filter = path ?? "";
   return (cluster) => {
     const { paging, parent } = view;
     const trees = watch("actors", { received: recordRestarts });
@@ -36,12 +39,19 @@ export function actorsView() {
     const latest = (path) => [trees, matches].flatMap((query) => query?.data?.actors ?? [])
       .find((actor) => actor.path === path);
     const open = (actor) => openActor(actor, cluster, latest);
+    if (paging.filter !== sought) sought = null;
+    if (sought && latest(sought)) {
+      open(latest(sought));
+      sought = null;
+    }
     const hint = cluster.chaos === "allowed" ? " Choose one to break it." : "";
     const where = scope(cluster) ? " in this process" : "";
     const detail = trees.data && `${plural(trees.data.total, "actor")}${where}.${hint}`;
     return [
       heading("Actors", { detail, actions: paging.search("Filter actors") }),
       chaosNotice(cluster),
+      sought && matches.data && notice("info", "This actor does not run in this process.",
+        "Open the console of its node."),
       loaded(trees, ({ actors, undo }) => [
         h("div.activity", throughput(cluster, marks), timelineCard, faultsCard(undo, cluster)),
         matches ? matchList(matches, view, open) : nodeCards(actors, { view, cluster, open }),

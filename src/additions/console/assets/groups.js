@@ -110,8 +110,7 @@ function groupDetails(group) {
 }
 
 function summary(group) {
-  const coordinator = group.coordinator === null ? UNKNOWN : `Node ${group.coordinator}`;
-  const { lag, waiting, total } = group;
+  const { lag, waiting, total, coordinator, coordinator_actor: actor } = group;
   const progress = waiting === null
     ? { label: "Lag", value: count(lag), note: `in ${plural(total, "partition")}` }
     : { label: "Records waiting, at most", value: count(waiting), note: "Nothing committed" };
@@ -119,7 +118,7 @@ function summary(group) {
     { ...progress, tone: waiting > 0 && "warn" },
     { label: "Members", value: count(group.members.length) },
     { label: "Protocol", value: words(group.type), note: name(group.assignor ?? "") },
-    { label: "Coordinator", value: coordinator });
+    { label: "Coordinator", value: `Node ${coordinator}`, note: actor && link("actors", actor) });
 }
 
 function memberTable({ members }, { offset, limit }) {

@@ -39,7 +39,7 @@ export function name(text) {
   return h("bdi.name", { title: text }, text);
 }
 
-/** A link to a topic, group, mirror or subject. */
+/** A link to a topic, group, mirror, subject or actor. */
 export function link(view, text) {
   return h("a", { href: address(view, text) }, name(text));
 }
