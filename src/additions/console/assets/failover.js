@@ -151,14 +151,19 @@ function applicationsCard(mirror, matters) {
 
 function switchoverForecast(mirror, { ok, headline, lines, check }) {
   const look = ok ? { tone: "good", symbol: "shield" } : { tone: "bad", symbol: "alert" };
-  const blockers = check?.findings.filter(({ severity }) => severity === "blocker") ?? [];
+  const shown = check?.findings.filter(mattersBeforeSwitchover) ?? [];
   return [
     kafkaDownBanner(mirror) || banner({ label: headline, ...look }),
-    blockers.length > 0 && h("div.card.bare", findings(blockers)),
+    shown.length > 0 && h("div.card.bare", findings(shown)),
     paragraphs(lines),
     check && h("p", "The switchover cannot detect an idle producer, or a consumer that does " +
       "not join a group, such as a Flink job. Stop such applications before you begin."),
   ];
+}
+
+/** Topics and groups that stay behind do not block a switchover, but may be an oversight. */
+function mattersBeforeSwitchover({ subject, severity }) {
+  return severity === "blocker" || (severity !== "ok" && ["topics", "groups"].includes(subject));
 }
 
 /** If Kafka is down, that matters more than anything else about a switchover. */
