@@ -1,8 +1,8 @@
 //! The records that a test writes and reads without a Kafka client of its own.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
+use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -14,7 +14,8 @@ pub struct NewRecord {
     /// Absent for a tombstone.
     pub value: Option<String>,
     #[serde(default)]
-    pub headers: BTreeMap<String, String>,
+    #[schema(value_type = std::collections::BTreeMap<String, String>)]
+    pub headers: IndexMap<String, String>,
     /// By default the partition that Kafka's Java client chooses for the key, or 0 without a key.
     pub partition: Option<i32>,
 }

@@ -72,5 +72,6 @@ export function pairs(text, noun) {
     if (found.has(name)) throw new Error(`Give the ${noun} "${name}" only once.`);
     found.set(name, value);
   }
-  return Object.fromEntries(found);
+  // A plain object would put names that are numbers first.
+  return new Proxy(Object.fromEntries(found), { ownKeys: () => [...found.keys()] });
 }
