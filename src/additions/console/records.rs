@@ -374,13 +374,9 @@ impl Excerpt {
     }
 
     fn new(bytes: &[u8], bytes_max: usize) -> Excerpt {
-        let text = str::from_utf8(bytes).ok();
-        let text = text.map(|text| &text[..text.floor_char_boundary(bytes_max)]);
-        let (text, encoding) = match text.filter(|text| !text.contains(is_binary)) {
-            Some(text) => (text.to_owned(), "utf-8"),
-            None => {
-                (bytes.iter().take(bytes_max).map(|byte| format!("{byte:02x}")).collect(), "hex")
-            }
+        let (text, encoding) = match as_text(bytes) {
+            Some(text) => (text[..text.floor_char_boundary(bytes_max)].to_owned(), "utf-8"),
+            None => (hex(&bytes[..bytes.len().min(bytes_max)]), "hex"),
         };
         Excerpt {
             text,
@@ -392,6 +388,13 @@ impl Excerpt {
     }
 }
 
-fn is_binary(letter: char) -> bool {
-    letter.is_control() && !letter.is_ascii_whitespace()
+/// `None` for bytes that are shown as hex.
+pub fn as_text(bytes: &[u8]) -> Option<&str> {
+    let is_binary = |letter: char| letter.is_control() && !letter.is_ascii_whitespace();
+    str::from_utf8(bytes).ok().filter(|text| !text.contains(is_binary))
+}
+
+pub fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }

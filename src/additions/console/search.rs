@@ -18,13 +18,17 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::decoder::{DecodedPayload, PayloadDecoder};
 use crate::query::{Parameters, checked_limit};
-use crate::records::{self, LIMIT_DEFAULT, LIMIT_MAX, ListedRecord, PLAIN_BYTES_MAX, PREVIEW};
+use crate::records::{
+    self, LIMIT_DEFAULT, LIMIT_MAX, ListedRecord, PLAIN_BYTES_MAX, PREVIEW, as_text, hex,
+};
 use crate::scan::ClusterScan;
 use crate::{Console, Reply, failed, run_blocking};
 
 /// A step ends with the first record that it finishes after this time.
 const STEP_TIME: Duration = Duration::from_millis(300);
-const TEXT_BYTES_MAX: usize = 1_000;
+/// Enough for a preview of 200 escapes.
+const TEXT_BYTES_MAX: usize = 1_250;
+const ELLIPSIS: char = '…';
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -35,7 +39,8 @@ pub struct SearchQuery {
     from_offset: i64,
     /// The first offset that is not searched, such as the `end_offset` of `/api/topic`.
     to_offset: i64,
-    /// What a record must contain, ignoring case. A header is searched as `name=value`.
+    /// What a record must contain, ignoring case, also in hex if it is no text. A header is
+    /// searched as `name=value`.
     text: String,
     /// By default all of them.
     #[param(inline)]
@@ -69,6 +74,7 @@ struct Search {
     query: SearchQuery,
     limit: usize,
     pattern: Regex,
+    hex_pattern: Option<Regex>,
     decoder: PayloadDecoder,
     until: Instant,
     step: SearchStep,
@@ -93,9 +99,10 @@ pub async fn step(
     let decoder = PayloadDecoder::new(&console);
     let search = move || {
         let pattern = pattern(&query.text).map_err(failed)?;
+        let hex_pattern = hex_pattern(&query.text).map_err(failed)?;
         let step = SearchStep { next_offset: start, ..SearchStep::default() };
         let until = Instant::now() + STEP_TIME;
-        Search { query, limit, pattern, decoder, until, step }.run(&fetched)
+        Search { query, limit, pattern, hex_pattern, decoder, until, step }.run(&fetched)
     };
     Ok(Json(run_blocking(search).await??))
 }
@@ -113,7 +120,8 @@ async fn fetch(scan: &ClusterScan<'_>, query: &SearchQuery) -> Result<(i64, Fetc
 }
 
 /// Matches the text however it is spaced, because the page indents JSON and joins lines. Spaces
-/// between words match any others, and next to JSON's punctuation they are optional.
+/// between words match any others, and next to JSON's punctuation they are optional. The page also
+/// shows invisible characters as escapes, and ends a preview with an ellipsis.
 fn pattern(text: &str) -> Result<Regex, regex::Error> {
     const SPACES: &str = r"(?-u:\s)+";
     const OPTIONAL_SPACES: &str = r"(?-u:\s)*";
@@ -121,18 +129,49 @@ fn pattern(text: &str) -> Result<Regex, regex::Error> {
 
     let mut pattern = String::new();
     let mut separator = "";
-    for letter in text.chars() {
+    let mut letters = text.chars();
+    while let Some(letter) = letters.next() {
         if letter.is_ascii_whitespace() {
             separator = if separator == OPTIONAL_SPACES { separator } else { SPACES };
             continue;
         }
         pattern.push_str(if is_punctuation(letter) { OPTIONAL_SPACES } else { separator });
-        pattern.push_str(&regex::escape(&letter.to_string()));
         separator = if is_punctuation(letter) { OPTIONAL_SPACES } else { "" };
+
+        let rest = letters.as_str();
+        let piece = match (letter, escaped_letter(rest)) {
+            ('\\', Some((name, meant))) => {
+                letters = rest[name.len()..].chars();
+                format!(r"(?:\\{name}|\x{{{:x}}})", u32::from(meant))
+            }
+            (ELLIPSIS, _) if rest.is_empty() && !pattern.is_empty() => "(?s:.)".to_owned(),
+            _ => regex::escape(&letter.to_string()),
+        };
+        pattern.push_str(&piece);
     }
     pattern.push_str(separator);
 
     RegexBuilder::new(&pattern).case_insensitive(true).build()
+}
+
+/// If the text after a backslash begins like `u200b`: that beginning, and what it stands for.
+fn escaped_letter(text: &str) -> Option<(&str, char)> {
+    let name = text.get(..5)?;
+    let digits = name.strip_prefix('u').filter(|digits| is_hex(digits))?;
+    Some((name, char::from_u32(u32::from_str_radix(digits, 16).ok()?)?))
+}
+
+fn is_hex(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// The pattern for bytes that are shown as hex, if the text ends in such digits. The page shows
+/// them with and without spaces. In a header, its name may come first.
+fn hex_pattern(text: &str) -> Result<Option<Regex>, regex::Error> {
+    let (name, digits) = text.split_at(text.rfind('=').map_or(0, |at| at + 1));
+    let digits: String = digits.trim_end_matches(ELLIPSIS).split_ascii_whitespace().collect();
+    let is_possible = !digits.is_empty() && is_hex(&digits);
+    is_possible.then(|| pattern(&format!("{name}{digits}"))).transpose()
 }
 
 impl Search {
@@ -203,6 +242,9 @@ impl Search {
     fn is_in_header(&self, header: &RecordHeader) -> bool {
         let value = header.value.as_deref().unwrap_or_default();
         self.pattern.is_match(&[&header.key[..], b"=", value].concat())
+            || self.hex_pattern.as_ref().is_some_and(|pattern| {
+                pattern.is_match([shown(&header.key), shown(value)].join("=").as_bytes())
+            })
     }
 
     fn is_in(&mut self, record: &Record, header_name: &[u8], bytes: Option<&Bytes>) -> bool {
@@ -214,9 +256,16 @@ impl Search {
             undecoded => {
                 self.step.undecoded += usize::from(undecoded.is_some());
                 self.pattern.is_match(bytes)
+                    || self.hex_pattern.as_ref().is_some_and(|pattern| {
+                        as_text(bytes).is_none() && pattern.is_match(hex(bytes).as_bytes())
+                    })
             }
         }
     }
+}
+
+fn shown(bytes: &[u8]) -> String {
+    as_text(bytes).map_or_else(|| hex(bytes), str::to_owned)
 }
 
 #[cfg(test)]
@@ -232,6 +281,12 @@ mod tests {
             ("out of stock", "outofstock", false),
             ("outofstock", "out of stock", false),
             (" ", "word", false),
+            (r"a\u200bb", "a\u{200b}b", true),
+            (r"a\u200bb", r"a\u200bb", true),
+            (r"a\u200bb", "ab", false),
+            ("cut…", "cut here", true),
+            ("cut…", "cut", false),
+            ("…", "word", false),
         ] {
             assert_eq!(pattern(typed).unwrap().is_match(stored.as_bytes()), is_found, "{typed}");
         }

@@ -143,9 +143,8 @@ function preview(field) {
   if (field === null) return h("span.muted", "null");
   if (field.bytes === 0) return h("span.muted", "empty");
   const rest = field.text.length > PREVIEW_CHARACTERS ? "…" : "";
-  return h("span.inline",
-    encodingBadge(field),
-    h("span.mono", name(field.text.slice(0, PREVIEW_CHARACTERS) + rest)));
+  const start = field.text.slice(0, PREVIEW_CHARACTERS).replace(/\p{Surrogate}$/u, "");
+  return h("span.inline", encodingBadge(field), h("span.mono", name(start + rest)));
 }
 
 function encodingBadge({ encoding, schema }) {
