@@ -3,7 +3,8 @@
 import { watch } from "./api.js";
 import { openDialog } from "./dialog.js";
 import { h } from "./dom.js";
-import { bytes, count, dateTime, indented, sentence } from "./format.js";
+import { optionalNumber } from "./form.js";
+import { bytes, count, dateTime, indented, plural, sentence } from "./format.js";
 import { now } from "./history.js";
 import { FORMATS } from "./schemas.js";
 import { Search, searchForm } from "./search.js";
@@ -25,19 +26,27 @@ export function recordsCard(topic) {
   const choice = { start: "latest", partition: null, follow: true, offset: 0, time: null };
   const input = { text: "", part: null };
   let search = null;
-  let topicId = null;
+  let known = null;
+  // The list is read again when `revision` changes, even if it does not follow new records.
+  const list = { revision: 0, records: [] };
   const begin = (terms) => {
     search?.stop();
     search = terms.text ? new Search({ ...terms, topic, partition: choice.partition }) : null;
   };
-  const draw = ({ id, total }) => {
-    // A topic that was deleted and created again has other records at the same offsets.
-    const isReplaced = id !== topicId;
-    topicId = id;
-    if (choice.partition >= total) choice.partition = null;
-    if (search && (isReplaced || search.terms.partition !== choice.partition)) begin(search.terms);
+  const refresh = () => {
+    list.revision += 1;
+    list.records = [];
+    if (search) begin(search.terms);
+  };
+  const draw = (latest) => {
+    const { total } = latest;
+    if (known && known !== latest && hasLost(known, latest, (search ?? list).records)) refresh();
+    known = latest;
+    if (search && search.terms.partition !== choice.partition) begin(search.terms);
 
-    const { note, content } = search ? matches(search) : listing(topic, choice, total);
+    const rows = (records) => recordTable(records, (record) => openRecord(topic, record, refresh));
+    const { note, content } = missingPartition(choice.partition, total) ??
+      (search ? matches(search, rows) : listing(topic, choice, total, list, rows));
     return card("Records", { actions: controls(choice, total, search), note },
       searchForm(input, search !== null, () => begin(input)), content);
   };
@@ -50,23 +59,43 @@ export function recordsCard(topic) {
   return { draw, showLatest };
 }
 
-function matches(search) {
+/** Whether `records` may be gone, judging by two responses of `api/topic`. */
+function hasLost(before, after, records) {
+  // A topic that was deleted and created again has other records at the same offsets.
+  if (before.id !== after.id) return true;
+  const hasShrunk = (after.records_at_most ?? Infinity) < before.records_at_most;
+  return records.some(({ partition, offset }) => {
+    const log = after.partitions.find((row) => row.partition === partition);
+    if (!log) return hasShrunk;
+    return offset < log.start_offset || (hasShrunk && offset >= log.end_offset);
+  });
+}
+
+function missingPartition(partition, total) {
+  const exists = Number.isInteger(partition) && partition >= 0 && partition < total;
+  if (partition === null || exists) return null;
+  const hint = `The topic has ${plural(total, "partition")}, and the first is 0.`;
+  return { content: empty(`There is no partition ${partition}`, hint) };
+}
+
+function matches(search, rows) {
   const { records, state } = search;
   return {
     note: "Oldest first in each partition, including records of aborted and open transactions",
     content: [search.progress(), records.length
-      ? h("div.records", recordTable(search.terms.topic, records))
+      ? h("div.records", rows(records))
       : state === "done" && empty("Nothing matches", "Try a shorter text.")],
   };
 }
 
-function listing(topic, choice, total) {
+function listing(topic, choice, total, list, rows) {
   const { start, offset, time } = choice;
   const partition = choice.partition ?? (start === "offset" ? 0 : null);
   const from = { offset: { from_offset: offset }, time: { from_ms: time } }[start];
   const query = watch("records", {
     subject: { topic, partition }, page: { limit: RECORDS_SHOWN, ...from },
-    follow: !from && choice.follow,
+    follow: !from && choice.follow, revision: list.revision,
+    received: ({ records }) => (list.records = records),
   });
   const read = query.data?.partitions_read;
   const note = partition === null && read < total
@@ -77,7 +106,7 @@ function listing(topic, choice, total) {
   const hint = from ? `Try an earlier ${start}.` : "New ones appear here.";
   const content = loaded(query, (data) => [
     data.records.length
-      ? h("div.records", { onfocusin: hold, onmousedown: hold }, recordTable(topic, data.records))
+      ? h("div.records", { onfocusin: hold, onmousedown: hold }, rows(data.records))
       : empty(data.problems.length ? "No readable records" : "No records", hint),
     from && data.records.length > 0 && pager(choice, data, partition === null && total > 1),
   ]);
@@ -107,7 +136,7 @@ function controls(choice, partitions, search) {
     h("input.partition", {
       type: "number", min: 0, max: partitions - 1, "aria-label": "Partition",
       placeholder: start === "offset" ? "Partition 0" : "All partitions",
-      oninput: set("partition", (text) => (text === "" ? null : Number(text))),
+      oninput: ({ target }) => (choice.partition = optionalNumber(target.value)),
       value: String(choice.partition ?? ""),
     }),
     start === "latest" && checkbox("Follow", choice.follow, (on) => (choice.follow = on)),
@@ -126,13 +155,13 @@ function pager(choice, { records, next_offset }, isMerged) {
     turn("Next", next_offset, next_offset === null));
 }
 
-function recordTable(topic, records) {
-  const open = (record) => h("button.link", {
+function recordTable(records, open) {
+  const opener = (record) => h("button.link", {
     "aria-label": `Record ${record.offset} of partition ${record.partition}`,
-    onclick: () => openRecord(topic, record),
+    onclick: () => open(record),
   }, count(record.offset));
   return table(records, (record) => `${record.partition} ${record.offset}`,
-    ["Offset", open],
+    ["Offset", opener],
     ["Partition", (record) => record.partition],
     ["Time", (record) => dateTime(record.timestamp_ms)],
     ["Key", (record) => preview(record.key), "long"],
@@ -152,15 +181,23 @@ function encodingBadge({ encoding, schema }) {
   return h("span.badge.warn", { title: sentence(schema.failure) }, "Not decoded");
 }
 
-/** The list has only the start of a record, which is shown until the whole one has arrived. */
-function openRecord(topic, listed) {
+/**
+ * The list has only the start of a record, which is shown until the whole one has arrived. `gone`
+ * is called if it no longer exists.
+ */
+function openRecord(topic, listed, gone) {
   const { partition, offset } = listed;
   // Indenting a large value takes too long to repeat it for each drawing.
   let body = recordBody(listed);
-  const received = ({ records: [whole] }) => {
+  const received = ({ records: [whole], problems: obstacles }) => {
     // Retention or compaction may have removed it, or the topic may have been replaced.
     const isSame = whole?.offset === offset && whole.timestamp_ms === listed.timestamp_ms;
-    if (isSame) body = recordBody(whole);
+    if (isSame) {
+      body = recordBody(whole);
+    } else if (obstacles.length === 0) {
+      body = empty("This record no longer exists", "It was deleted after the list was read.");
+      gone();
+    }
   };
   openDialog(() => {
     const subject = { topic, partition, from_offset: offset, whole: true };
