@@ -43,8 +43,8 @@ const BODY_BYTES_MAX: usize = 16 << 10;
 /// A development cluster also accepts the command `produce`, with its records.
 const DEV_BODY_BYTES_MAX: usize = 2 << 20;
 
-/// Clients that send nothing must not keep others out for long.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Enough for a browser on a busy machine. A full port displaces silent clients sooner.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// On every response. A page may load only what this port serves, may not turn text into markup,
 /// and cannot be framed.

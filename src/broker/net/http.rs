@@ -16,9 +16,9 @@ use tokio::time::timeout;
 
 use crate::stream::Stream;
 
-/// How long a client may take to send the head of its request, and again its body: those that send
-/// nothing must not keep others out for long.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a client may take to send the head of its request, and again its body. A browser on a
+/// busy machine needs long. It is up to the port to displace silent clients when it is full.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a client may take to read the response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,7 +32,7 @@ pub struct HttpLimits {
     pub body_bytes_max: usize,
     /// Turns the message about a larger body into an error in the form of the port's API.
     pub too_large: fn(&str) -> serde_json::Value,
-    /// How long a connection stays open for a further request. It replaces the shorter timeouts
+    /// How long a connection stays open for a further request. It replaces the timeouts
     /// for sending and reading. With `None`, a connection serves one request.
     pub keep_alive: Option<Duration>,
 }
