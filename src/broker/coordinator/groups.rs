@@ -31,7 +31,7 @@ mod sync;
 mod topics_deleted;
 mod transactional_offsets;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use protocol::control::TransactionEnd;
@@ -206,6 +206,9 @@ struct Groups {
     journals: BTreeMap<String, Journal>,
     /// Whether a group was deleted with its members, which may still heartbeat or commit.
     has_evicted: bool,
+    /// The groups whose offsets a transaction has aborted since the last check for expiry. Until
+    /// then, Kafka keeps such a group even if it has nothing else.
+    aborted: BTreeSet<String>,
 }
 
 impl Groups {
@@ -393,7 +396,7 @@ impl Machine for GroupMachine {
     }
 
     fn replay_marker(&mut self, producer_id: ProducerId, end: TransactionEnd) {
-        self.offsets.end_transaction(producer_id, end);
+        offsets::apply_marker(&mut self.groups, &mut self.offsets, producer_id, end);
     }
 
     fn on_loaded(&mut self, now: TimestampMs) -> Effects<Self> {

@@ -10,7 +10,7 @@ from harness.protocol.group_offsets import coordinator
 from harness.protocol.wire import TAGS, compact_array, compact_string
 
 METADATA, OFFSET_DELETE = 3, 47
-INIT_PRODUCER_ID, ADD_OFFSETS_TO_TXN, TXN_OFFSET_COMMIT = 22, 25, 28
+INIT_PRODUCER_ID, ADD_OFFSETS_TO_TXN, END_TXN, TXN_OFFSET_COMMIT = 22, 25, 26, 28
 UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_MEMBER_ID = 3, 25
 
 
@@ -32,7 +32,7 @@ def test_offset_delete_names_a_topic_once(single, unique):
     assert codes == {0: 0, 7: UNKNOWN_TOPIC_OR_PARTITION}
 
 
-def test_group_with_only_pending_offsets_refuses_an_unknown_member(single, unique):
+def test_group_with_only_pending_or_aborted_offsets_refuses_an_unknown_member(single, unique):
     topic, group = harness.create_topic(single, unique("pending"), 1), unique("group")
     confluent.producer(single, **{"transactional.id": group}).init_transactions(60)
     names = compact_string(group)
@@ -52,6 +52,15 @@ def test_group_with_only_pending_offsets_refuses_an_unknown_member(single, uniqu
             return reader.int32() or reader.int16()
 
         harness.eventually(lambda: commit(-1, "") == 0, what="the first commit")
+        assert commit(5, "unknown") == UNKNOWN_MEMBER_ID
+
+        def begin_again():
+            reader, _ = connection.call(ADD_OFFSETS_TO_TXN, 3, names + producer + names + TAGS)
+            return (reader.int32(), reader.int16()) == (0, 0)
+
+        reader, _ = connection.call(END_TXN, 3, names + producer + b"\0" + TAGS)
+        assert (reader.int32(), reader.int16()) == (0, 0)
+        harness.eventually(begin_again, what="the end of the abort")
         assert commit(5, "unknown") == UNKNOWN_MEMBER_ID
 
 

@@ -110,7 +110,7 @@ impl GroupMachine {
                 offsets::on_appended(&mut cx, &group_id, to, commit, result);
             }
             Pending::Marker { to, producer_id, end } => {
-                offsets::on_marker_appended(&mut cx, to, producer_id, end, result);
+                offsets::on_marker_appended(groups, &mut cx, to, producer_id, end, result);
             }
             Pending::Removal { removal, reply } => {
                 removal::on_appended(groups, &mut cx, removal, reply, result);

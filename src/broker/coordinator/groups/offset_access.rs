@@ -86,7 +86,9 @@ impl Groups {
             None if cx.knows(self, committer.group_id, &cx.pending_places(committer.group_id)) => {
                 Err(ErrorCode::UnknownMemberId)
             }
-            None if self.has_evicted => Err(ErrorCode::UnknownMemberId),
+            None if self.has_evicted || self.aborted.contains(committer.group_id) => {
+                Err(ErrorCode::UnknownMemberId)
+            }
             None if committer.api_version >= GROUP_NOT_FOUND_VERSION => {
                 Err(ErrorCode::GroupIdNotFound)
             }

@@ -17,7 +17,7 @@ use protocol::transaction::TransactionGuard;
 
 use super::commands::Committer;
 use super::mirrored::{is_from_owner, next_origin, partition_id, truncation_of_commit};
-use super::offset_store::{CommittedOffset, OffsetPlace, name_of};
+use super::offset_store::{CommittedOffset, OffsetPlace, OffsetStore, name_of};
 use super::removal::{Removal, RemovalReply};
 use super::{Context, GroupMachine, GroupResponse, Groups, OffsetName, Pending, records};
 use crate::machine::{
@@ -409,6 +409,7 @@ pub(super) fn on_appended(
 }
 
 pub(super) fn on_marker_appended(
+    groups: &mut Groups,
     cx: &mut Context<'_>,
     to: RequestId,
     producer_id: ProducerId,
@@ -416,9 +417,22 @@ pub(super) fn on_marker_appended(
     result: Result<(), ErrorCode>,
 ) {
     if result.is_ok() {
-        cx.offsets.end_transaction(producer_id, end);
+        apply_marker(groups, cx.offsets, producer_id, end);
     }
     cx.reply(to, GroupResponse::EndTransaction(result.err().unwrap_or(ErrorCode::None)));
+}
+
+pub(super) fn apply_marker(
+    groups: &mut Groups,
+    offsets: &mut OffsetStore,
+    producer_id: ProducerId,
+    end: TransactionEnd,
+) {
+    if end == TransactionEnd::Abort {
+        let names = offsets.transactional.names_of(producer_id);
+        groups.aborted.extend(names.map(|(group_id, ..)| group_id.clone()));
+    }
+    offsets.end_transaction(producer_id, end);
 }
 
 /// As [`client_code`], but if the batch is too large, the commit is to blame.

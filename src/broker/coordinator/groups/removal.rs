@@ -83,6 +83,7 @@ impl Removal {
             cx.offsets.remove(&group_id, &(topic, partition));
         }
         for (group_id, generation) in self.groups {
+            groups.aborted.remove(&group_id);
             groups.on_deleted(&group_id, generation, cx.now);
         }
     }
@@ -287,6 +288,7 @@ impl GroupMachine {
         let (groups, mut cx) = self.split(now);
         cx.set_timer(GroupTimer::Expiry, cx.config.offsets_retention_check_interval_ms);
 
+        groups.aborted.clear();
         let retention_ms = cx.config.offsets_retention_ms;
         let removal = groups.expire(&mut cx, retention_ms, None);
         cx.remove(removal, RemovalReply::Nobody);
@@ -307,6 +309,7 @@ impl GroupMachine {
 
     pub(super) fn on_delete_all(&mut self, now: TimestampMs, to: RequestId) -> Effects<Self> {
         let (groups, mut cx) = self.split(now);
+        groups.aborted.clear();
         let mut removal = Removal { offsets: cx.pending_names(), ..Removal::default() };
         removal.offsets.extend(cx.offsets.iter().map(|(id, place, _)| name_of(id, place)));
         for group_id in groups.ids().cloned().collect::<Vec<_>>() {
