@@ -8,7 +8,7 @@ mod audit;
 pub mod authorization;
 mod batching;
 pub(crate) mod cluster;
-mod configs;
+pub(crate) mod configs;
 pub(crate) mod groups;
 pub(crate) mod merging;
 pub(crate) mod mirrors;

@@ -3,6 +3,7 @@
 pub(crate) mod alter_configs;
 mod checks;
 pub(crate) mod describe_configs;
+pub(crate) mod described_memory;
 pub(crate) mod list_config_resources;
 pub(crate) mod loggers;
 pub(crate) mod refusals;

@@ -12,6 +12,7 @@ use protocol::api::{ApiKey, Request};
 use super::Error;
 use super::holding::Held;
 use super::pacing::Pacing;
+use crate::api::configs::described_memory;
 use crate::limits::admission::with_grant;
 use crate::limits::log_limit::Shortened;
 use crate::limits::request_size::{LARGE_PRICE, PARTS_BYTES_UNGRANTED, RequestSize};
@@ -217,7 +218,7 @@ fn decode_within(
         entries: reader.entries() + session_entries(&context.broker, &request),
         queued_bytes,
     };
-    let price = price(context, request.api_key(), size);
+    let price = price(context, &request, size);
     Ok((request, price))
 }
 
@@ -234,14 +235,12 @@ fn session_entries(broker: &Broker, request: &Request) -> usize {
     }
 }
 
-fn price(context: &RequestContext, api: ApiKey, size: RequestSize) -> usize {
-    if size.is_free() {
-        0
-    } else if is_between_nodes(context) {
-        size.price_for_node(api)
-    } else {
-        size.price_for_client()
+fn price(context: &RequestContext, request: &Request, size: RequestSize) -> usize {
+    if is_between_nodes(context) {
+        return if size.is_free() { 0 } else { size.price_for_node(request.api_key()) };
     }
+    let own = if size.is_free() { 0 } else { size.price_for_client() };
+    own + described_memory::price(&context.broker.host, request)
 }
 
 /// Runs a step of a large request. During each poll of `work`, another thread takes over the

@@ -78,8 +78,9 @@ pub(super) const LOG_TAIL_BYTES: Share = Share { divisor: 64, max: 64 * MIB };
 /// Requests at one coordinator shard, including those that wait for their turn or for a rebalance.
 pub(crate) const SHARD_REQUESTS_MAX: usize = 16_384;
 
-/// The settings in one response. A client that needs more describes fewer resources at a time.
-pub(crate) const DESCRIBED_BYTES: Share = Share { divisor: 16, max: 64 * MIB };
+/// The settings in one response while it is built and encoded, which may overdraw the budget for
+/// requests. A client that needs more describes fewer resources at a time.
+pub(crate) const DESCRIBED_BYTES: Share = Share { divisor: 5, max: 384 * MIB };
 
 /// The partitions in the fetch sessions of clients, which take some 200 bytes each. Followers need
 /// no limit, because they only request partitions that they hold.

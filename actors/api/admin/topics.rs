@@ -20,8 +20,10 @@ use tokio::time::Instant;
 use super::{deletion, forward, refuse, wait_until_seen};
 use crate::api::cluster::await_topics::{SERVED_WAIT, wait_until_served};
 use crate::api::configs::describe_configs::is_listed;
+use crate::api::configs::described_memory::of_entry;
 use crate::api::mirrors::reserved_topics;
 use crate::error::Error;
+use crate::limits::sizes::DESCRIBED_BYTES;
 use crate::request::context::RequestContext;
 
 /// First version with TOPIC_DELETION_DISABLED.
@@ -74,18 +76,28 @@ pub(in crate::api) async fn create_topics_with<F: Future<Output = CreateTopicsRe
     .await;
     wait_until_served(&context.broker.host, &names, served_wait(arrived, timeout_ms)).await;
 
+    let mut bytes_left = context.broker.host.memory.size(DESCRIBED_BYTES);
     for topic in response.topics.iter_mut().filter(|topic| topic.error_code == 0) {
-        show_settings(context, topic);
+        show_settings(context, topic, &mut bytes_left);
     }
     response
 }
 
 /// Lists all settings of a new topic, not only those it was created with (KIP-525).
-fn show_settings(context: &RequestContext, topic: &mut CreatableTopicResult) {
+fn show_settings(
+    context: &RequestContext,
+    topic: &mut CreatableTopicResult,
+    bytes_left: &mut usize,
+) {
     if !context.access().allows(Operation::DescribeConfigs, ResourceType::Topic, &topic.name) {
         topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
         topic.num_partitions = -1;
         topic.replication_factor = -1;
+        topic.configs = Some(Vec::new());
+        return;
+    }
+    if *bytes_left == 0 {
+        topic.topic_config_error_code = ErrorCode::InvalidRequest.code();
         topic.configs = Some(Vec::new());
         return;
     }
@@ -99,7 +111,12 @@ fn show_settings(context: &RequestContext, topic: &mut CreatableTopicResult) {
     let settings = context.broker.host.settings();
     let all = config::describe_topic(&own, settings.broker()).into_iter();
     let shown = all.filter(|setting| is_listed(ResourceKind::Topic.code(), setting));
-    topic.configs = Some(shown.map(shown_setting).collect());
+    let mut shown: Vec<_> = shown.map(shown_setting).collect();
+    shown.shrink_to_fit();
+    let sizes =
+        shown.iter().map(|setting| of_entry(&setting.name, setting.value.as_deref(), None));
+    *bytes_left = bytes_left.saturating_sub(sizes.sum());
+    topic.configs = Some(shown);
 }
 
 fn shown_setting(described: SettingDescription) -> CreatableTopicConfigs {

@@ -13,6 +13,7 @@ use protocol::messages::describe_configs_response::{
 use protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use raft::{MetadataImage, ResourceKind};
 
+use super::described_memory::of_entry;
 use super::loggers;
 use crate::api::merging;
 use crate::error::Error;
@@ -43,7 +44,8 @@ pub fn describe_configs(
         match described {
             Ok(described) => {
                 result.configs = selected_configs(described, &resource, &request);
-                bytes += result.configs.iter().map(size_of_setting).sum::<usize>();
+                result.configs.shrink_to_fit();
+                bytes += result.configs.iter().map(memory_of).sum::<usize>();
             }
             Err(error) => {
                 result.error_code = error.code().code();
@@ -162,14 +164,10 @@ fn all_brokers(
     Ok(described.filter(|setting| setting.source == SettingSource::DynamicDefaultBroker).collect())
 }
 
-/// Approximate size of a config entry in the response.
-fn size_of_setting(setting: &DescribeConfigsResourceResult) -> usize {
-    let text = |text: &Option<String>| text.as_ref().map_or(0, String::len);
+fn memory_of(setting: &DescribeConfigsResourceResult) -> usize {
     let synonyms = setting.synonyms.iter();
-    let synonyms = synonyms.map(|synonym| 3 + synonym.name.len() + text(&synonym.value));
-    10 + setting.name.len()
-        + text(&setting.value)
-        + text(&setting.documentation)
+    let synonyms = synonyms.map(|synonym| of_entry(&synonym.name, synonym.value.as_deref(), None));
+    of_entry(&setting.name, setting.value.as_deref(), setting.documentation.as_deref())
         + synonyms.sum::<usize>()
 }
 
@@ -177,7 +175,8 @@ fn config_result(
     described: SettingDescription,
     request: &DescribeConfigsRequest,
 ) -> DescribeConfigsResourceResult {
-    let synonyms = described.synonyms.into_iter().filter(|_| request.include_synonyms);
+    // A filter would keep the memory of the list.
+    let synonyms = if request.include_synonyms { described.synonyms } else { Vec::new() };
     DescribeConfigsResourceResult {
         name: described.name.into_owned(),
         value: described.value,
@@ -185,6 +184,7 @@ fn config_result(
         config_source: described.source.id(),
         is_sensitive: described.sensitive,
         synonyms: synonyms
+            .into_iter()
             .map(|synonym| DescribeConfigsSynonym {
                 name: synonym.name,
                 value: synonym.value,
