@@ -55,6 +55,8 @@ pub(crate) struct Budgets {
     pub long_validations: LongWork,
     /// Searches logs that are not cached or have to be decompressed, and measures log directories.
     pub long_lookups: LongWork,
+    /// Replaces those two for a batch whose decoder takes much of the node's memory.
+    pub large_decoders: LongWork,
 
     /// The clients' quota usage on this node.
     pub quota_usage: QuotaUsage,
@@ -88,6 +90,7 @@ impl Budgets {
             slow_accounts: Arc::default(),
             long_validations: LongWork::new(memory.size(sizes::LONG_WORK)),
             long_lookups: LongWork::new(memory.size(sizes::LONG_WORK)),
+            large_decoders: LongWork::new(1),
             quota_usage: QuotaUsage::new(network.quota_windows),
             first_writes: QuotaUsage::new(network.quota_windows),
             audit_failures: FailureLimit::default(),

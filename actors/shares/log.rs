@@ -18,6 +18,7 @@ use storage::{ReadBatches, ReadUpTo, ReadView, Serving, ServingRole};
 
 use crate::coordinators::{Shards, share_states};
 use crate::host::Host;
+use crate::limits::sizes::ordinary_decoder_bytes;
 use crate::partition::reads::{FetchRead, read_cached_first};
 use crate::partition::{PartitionShared, RunningPartitions};
 
@@ -157,11 +158,12 @@ impl LeaderLog {
         let Some(time) = position.timestamp_ms(host.clock.wall_time().0) else {
             return Ok(latest);
         };
+        let bytes_max = ordinary_decoder_bytes(host.memory);
         let lookup = read_cached_first(&self.view, move |view, mode| {
-            view.offset_for_timestamp(TimestampMs(time), ReadUpTo::HighWatermark, mode)
+            view.start_for_timestamp(TimestampMs(time), ReadUpTo::HighWatermark, mode, bytes_max)
         });
         let found = lookup.await.map_err(|error| error.error_code())?;
-        Ok(found.map_or(latest, |record| record.offset))
+        Ok(found.unwrap_or(latest))
     }
 
     /// Reads batches, and acquires records from them. `record_bytes` keeps the average size of a

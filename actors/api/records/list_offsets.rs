@@ -12,12 +12,12 @@ use protocol::messages::list_offsets_response::{
 };
 use protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use protocol::queries::{EARLIEST_LOCAL, LAST_WRITE, MAX_TIMESTAMP};
-use storage::{Error as LogError, ReadMode, ReadUpTo, ReadView, TimestampedOffset};
+use storage::{Error as LogError, ReadMode, ReadUpTo, ReadView, SearchLimits, TimestampedOffset};
 
 use super::serving_replica::{
     AllowedReplicas, ServingReplica, check_readable, read_error_code, serving_replica,
 };
-use crate::limits::sizes::QUICK_EFFORT_MAX;
+use crate::limits::sizes::{DECOMPRESSED_BYTES, QUICK_EFFORT_MAX, ordinary_decoder_bytes};
 use crate::request::context::RequestContext;
 
 /// The end of what the client may read.
@@ -197,8 +197,8 @@ async fn lookup(
         // There is no tiered storage.
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(None),
         MAX_TIMESTAMP => {
-            read(context, view, effort_left, move |view, mode, effort_left| {
-                view.max_timestamp_within(up_to, mode, effort_left)
+            read(context, view, effort_left, move |view, mode, limits| {
+                view.max_timestamp_within(up_to, mode, limits)
             })
             .await
         }
@@ -206,8 +206,8 @@ async fn lookup(
             read(context, view, effort_left, |view, mode, _| last_write(view, mode)).await
         }
         time => {
-            read(context, view, effort_left, move |view, mode, effort_left| {
-                view.offset_for_timestamp_within(TimestampMs(time), up_to, mode, effort_left)
+            read(context, view, effort_left, move |view, mode, limits| {
+                view.offset_for_timestamp_within(TimestampMs(time), up_to, mode, limits)
             })
             .await
         }
@@ -235,18 +235,32 @@ async fn read(
     context: &RequestContext,
     view: &Arc<ReadView>,
     effort_left: &mut usize,
-    lookup: impl Fn(&ReadView, ReadMode, &mut usize) -> Result<Found, LogError> + Send + 'static,
+    lookup: impl Fn(&ReadView, ReadMode, &mut SearchLimits) -> Result<Found, LogError>
+    + Copy
+    + Send
+    + 'static,
 ) -> Result<Found, LogError> {
-    match lookup(view, ReadMode::CachedOnly, effort_left) {
-        Err(LogError::WouldBlock) => {
-            let view = Arc::clone(view);
-            let search = move || lookup(&view, ReadMode::MayBlock, &mut 0);
-            let found =
-                context.broker.budgets.long_lookups.run(context.session.owner(), search).await;
-            found.unwrap_or(Err(LogError::WouldBlock))
-        }
-        found => found,
+    let mut limits = SearchLimits { effort_left: *effort_left, ..SearchLimits::default() };
+    let cached = lookup(view, ReadMode::CachedOnly, &mut limits);
+    *effort_left = limits.effort_left;
+    if !matches!(cached, Err(LogError::WouldBlock)) {
+        return cached;
     }
+
+    let search = move |decoder_bytes_max| {
+        let view = Arc::clone(view);
+        let mut limits = SearchLimits { effort_left: 0, decoder_bytes_max };
+        move || lookup(&view, ReadMode::MayBlock, &mut limits)
+    };
+    let budgets = &context.broker.budgets;
+    let memory = context.broker.host.memory;
+    let ordinary = search(ordinary_decoder_bytes(memory));
+    let mut found = budgets.long_lookups.run(context.session.owner(), ordinary).await;
+    if matches!(found, Some(Err(LogError::DecoderTooLarge { .. }))) {
+        let large = search(memory.size(DECOMPRESSED_BYTES));
+        found = budgets.large_decoders.run(context.session.owner(), large).await;
+    }
+    found.unwrap_or(Err(LogError::WouldBlock))
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::own_log::{self, Aborted};
 use crate::host::Host;
+use crate::limits::sizes::ordinary_decoder_bytes;
 use crate::runtime::clock::millis;
 
 /// A log, with the retention that applies to it while it is not being mirrored.
@@ -23,6 +24,7 @@ pub struct MirrorLog {
     now: TimestampMs,
     /// The latest time of the next retention check.
     next_check: TimestampMs,
+    decoder_bytes_max: usize,
 }
 
 /// The records that a stop makes unavailable to the consumers of a partition.
@@ -80,7 +82,17 @@ impl MirrorLog {
         let now = host.clock.wall_time();
         let interval = host.config.cleaner.retention_check_interval;
         let next_check = TimestampMs(now.0.saturating_add(millis(interval)));
-        MirrorLog { view, retention, now, next_check }
+        let decoder_bytes_max = ordinary_decoder_bytes(host.memory);
+        MirrorLog { view, retention, now, next_check, decoder_bytes_max }
+    }
+
+    fn start_for(&self, time: TimestampMs) -> Result<Option<Offset>, storage::Error> {
+        self.view.start_for_timestamp(
+            time,
+            ReadUpTo::LogEnd,
+            ReadMode::MayBlock,
+            self.decoder_bytes_max,
+        )
     }
 
     fn start_removal(
@@ -117,8 +129,7 @@ impl MirrorLog {
             return Ok(start);
         }
         let oldest = TimestampMs(self.now.0.saturating_sub(retention.ms).max(0));
-        let found = view.offset_for_timestamp(oldest, ReadUpTo::LogEnd, ReadMode::MayBlock)?;
-        Ok(found.map_or(start, |found| found.offset.max(start)))
+        Ok(self.start_for(oldest)?.map_or(start, |found| found.max(start)))
     }
 
     /// Counts the records that a stop removes when the log spans `start` to `end`. Once the stop
@@ -177,11 +188,10 @@ impl MirrorLog {
         mut visit: impl FnMut(ProducerId, CommitMarker),
     ) -> Result<bool, storage::Error> {
         let view = &self.view;
-        let first = view.offset_for_timestamp(since, ReadUpTo::LogEnd, ReadMode::MayBlock)?;
-        let Some(first) = first else { return Ok(true) };
-        let aborted = Aborted::of(view, first.offset);
+        let Some(first) = self.start_for(since)? else { return Ok(true) };
+        let aborted = Aborted::of(view, first);
         let mut last_batches: BTreeMap<ProducerId, BatchHeader> = BTreeMap::new();
-        own_log::each_header(view, &(first.offset..end), |header| {
+        own_log::each_header(view, &(first..end), |header| {
             let producer = header.producer_id;
             let is_wanted = header.is_transactional() && is_wanted(producer);
             if is_wanted && !header.is_control() {

@@ -189,6 +189,15 @@ impl Compression {
         }
     }
 
+    /// The most decompressed bytes that a decoder of `compressed` holds.
+    pub(crate) fn decoder_bytes(self, compressed: &[u8]) -> usize {
+        if self == Compression::Zstd {
+            zstandard::window_bytes(compressed)
+        } else {
+            self.block_bytes(compressed)
+        }
+    }
+
     /// Estimates from above how long compressing takes, as the number of bytes that could be
     /// decompressed in that time.
     pub(crate) fn effort(self, levels: CompressionLevels, plain_bytes: usize) -> usize {

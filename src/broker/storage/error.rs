@@ -148,6 +148,14 @@ pub enum Error {
         /// The largest allowed.
         max: usize,
     },
+    /// A search by time has given up, because the batch's decoder would take too much memory.
+    #[error("searching the batch at offset {from} takes more than the {bytes_max} bytes allowed")]
+    DecoderTooLarge {
+        /// The record that was sought is not before this offset.
+        from: Offset,
+        /// The most that was allowed.
+        bytes_max: usize,
+    },
     /// A client sent a control batch; only brokers may write them.
     #[error("batch of producer {producer_id} is a control batch, which clients may not write")]
     ControlFromClient {
@@ -302,7 +310,9 @@ impl Error {
                 ErrorCode::UnknownServerError
             }
             Self::EpochAboveLeader { .. } => ErrorCode::UnknownLeaderEpoch,
-            Self::BatchTooLarge { .. } => ErrorCode::MessageTooLarge,
+            Self::BatchTooLarge { .. } | Self::DecoderTooLarge { .. } => {
+                ErrorCode::MessageTooLarge
+            }
             Self::ControlFromClient { .. } => ErrorCode::InvalidRecord,
             Self::OutcomeUnknown { .. } => ErrorCode::InvalidTxnState,
             Self::Producer(error) => error.code(),

@@ -66,8 +66,8 @@ pub use partition_log::append::has_records_of;
 pub use partition_log::repair::{RepairPlan, Unrestorable};
 pub use partition_log::successor::{Successor, WholeSuccessor};
 pub use read_view::{
-    LogListener, Loss, ReadBatches, ReadUpTo, ReadView, Serving, ServingRole, Tail, TailBudget,
-    TimestampedOffset,
+    LogListener, Loss, ReadBatches, ReadUpTo, ReadView, SearchLimits, Serving, ServingRole, Tail,
+    TailBudget, TimestampedOffset,
 };
 pub use scratch::ScratchFile;
 

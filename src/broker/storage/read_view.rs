@@ -34,7 +34,7 @@ use crate::segment::Segment;
 
 pub(crate) use self::buffers::BUFFERS;
 pub(crate) use self::change::LogState;
-pub use self::lookup::TimestampedOffset;
+pub use self::lookup::{SearchLimits, TimestampedOffset};
 pub use self::tail::{Tail, TailBudget};
 
 mod buffers;

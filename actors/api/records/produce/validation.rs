@@ -6,7 +6,7 @@ use protocol::batch::{
     ProduceRules, QuickValidation, RefusedBatch, ValidatedBatch, validate_if_quick,
 };
 
-use crate::limits::sizes::{DECOMPRESSED_BYTES, QUICK_EFFORT_MAX};
+use crate::limits::sizes::{DECOMPRESSED_BYTES, QUICK_EFFORT_MAX, ordinary_decoder_bytes};
 use crate::request::context::RequestContext;
 
 /// The batches of one request.
@@ -33,7 +33,12 @@ impl<'a> Validation<'a> {
         };
 
         let broker = &self.context.broker;
-        let threads = &broker.budgets.long_validations;
+        let is_large = unfinished.decoder_bytes() > ordinary_decoder_bytes(broker.host.memory);
+        let threads = if is_large {
+            &broker.budgets.large_decoders
+        } else {
+            &broker.budgets.long_validations
+        };
         if !threads.has_free_thread() {
             // No budget covers what is decompressed so far, and any number of requests may wait.
             unfinished.release_memory();

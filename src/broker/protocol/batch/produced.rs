@@ -317,6 +317,11 @@ impl UnfinishedValidation {
         Ok(true)
     }
 
+    /// See [`RecordBatch::decoder_bytes`].
+    pub fn decoder_bytes(&self) -> usize {
+        self.batch.decoder_bytes()
+    }
+
     /// Frees the decoder and the records that it has decompressed, for a validation that has to
     /// wait. It will then start over.
     pub fn release_memory(&mut self) {

@@ -12,6 +12,12 @@ use crate::record::RecordScan;
 const QUICK_PLAIN_BYTES_MAX: usize = 128 * 1024;
 
 impl RecordBatch {
+    /// The most decompressed bytes that a search or a validation holds in memory.
+    pub fn decoder_bytes(&self) -> usize {
+        let compression = self.header.compression();
+        compression.map_or(0, |compression| compression.decoder_bytes(&self.bytes[HEADER_BYTES..]))
+    }
+
     /// The first record, from the offset `from` on, whose timestamp is at least `timestamp`. Gives
     /// up once it has decompressed more than `limit` bytes.
     pub fn first_record_at(

@@ -23,7 +23,7 @@ const BLOCK_LENGTH_LEN: usize = 4;
 const BLOCK_PLAIN_BYTES: usize = 32 * 1024;
 
 /// The maximum expansion of raw snappy: three bytes encode at most 64 plain ones.
-const EXPANSION_MAX: usize = 22;
+pub(super) const EXPANSION_MAX: usize = 22;
 
 /// Compresses `plain` into blocks of 32 KiB.
 pub(super) fn compress(plain: &[u8]) -> Vec<u8> {

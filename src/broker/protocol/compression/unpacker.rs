@@ -6,7 +6,7 @@ use std::io::{self, BufRead, Read};
 use bytes::Bytes;
 
 use super::pool::{Pool, Pooled};
-use super::{Compression, DECOMPRESSED_BYTES_MAX, Error, Origin, Reader};
+use super::{Compression, DECOMPRESSED_BYTES_MAX, Error, Origin, Reader, snappy};
 
 /// The bytes that one step decompresses at most. They fit into the processor's nearest caches.
 const STEP_BYTES: usize = 32 * 1024;
@@ -30,6 +30,8 @@ pub(crate) struct Unpacker {
     position: usize,
     filled: usize,
     total: usize,
+    /// What `total` will reach at least, and snappy's decoder allocates at once.
+    total_min: usize,
     limit: usize,
     /// The most that the decoder unpacks at once.
     block_bytes: usize,
@@ -51,6 +53,11 @@ impl Unpacker {
         let block_bytes = compression.block_bytes(&compressed);
         let large_block = if block_bytes > ORDINARY_BLOCK_BYTES { block_bytes } else { 0 };
         let effort_min = large_block.max(compressed.len());
+        let total_min = if compression == Compression::Snappy {
+            block_bytes.min(compressed.len().saturating_mul(snappy::EXPANSION_MAX))
+        } else {
+            0
+        };
 
         let reader = compression.reader_from(origin, compressed);
         Ok(Unpacker {
@@ -60,6 +67,7 @@ impl Unpacker {
             position: 0,
             filled: 0,
             total: 0,
+            total_min,
             limit: DECOMPRESSED_BYTES_MAX,
             block_bytes,
             effort_min,
@@ -111,7 +119,7 @@ impl Unpacker {
     }
 
     pub(crate) fn check_limit(&self) -> Result<(), Error> {
-        if self.total > self.limit {
+        if self.total.max(self.total_min) > self.limit {
             return Err(Error::TooLarge { compression: self.compression, limit: self.limit });
         }
         Ok(())

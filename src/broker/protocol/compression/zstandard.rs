@@ -129,6 +129,30 @@ impl<B: AsRef<[u8]>> Read for ZstdReader<B> {
     }
 }
 
+/// The largest window that a decoder of these frames may fill.
+pub(super) fn window_bytes(mut frames: &[u8]) -> usize {
+    let mut largest = 0;
+    loop {
+        largest = largest.max(frame_window_bytes(frames));
+        let size = zstd_safe::find_frame_compressed_size(frames).ok().filter(|size| *size > 0);
+        match size.and_then(|size| frames.get(size..)) {
+            Some(rest) => frames = rest,
+            None => return usize::try_from(largest).unwrap_or(usize::MAX),
+        }
+    }
+}
+
+fn frame_window_bytes(frame: &[u8]) -> u64 {
+    const SINGLE_SEGMENT: u8 = 1 << 5;
+    let [0x28, 0xb5, 0x2f, 0xfd, flags, window, ..] = *frame else { return 0 };
+    let content = zstd_safe::get_frame_content_size(frame).ok().flatten().unwrap_or(u64::MAX);
+    if flags & SINGLE_SEGMENT != 0 {
+        return content;
+    }
+    let base = 1_u64 << (10 + (window >> 3));
+    content.min(base + base / 8 * u64::from(window & 0b111))
+}
+
 /// The window never takes more memory than the size that a frame declares.
 fn window_log_max(frame: &[u8]) -> u32 {
     let size = zstd_safe::get_frame_content_size(frame).ok().flatten();

@@ -781,7 +781,8 @@ fn timestamp_lookup_decompresses_much_only_in_blocking_mode() {
     let find = |time, mode| {
         let time = TimestampMs(time);
         let up_to = ReadUpTo::LogEnd;
-        let found = lease.view.offset_for_timestamp_within(time, up_to, mode, &mut (1 << 20));
+        let limits = &mut crate::SearchLimits { effort_left: 1 << 20, ..Default::default() };
+        let found = lease.view.offset_for_timestamp_within(time, up_to, mode, limits);
         found.map(|found| found.unwrap().offset)
     };
     assert_eq!(find(1, ReadMode::CachedOnly).unwrap(), Offset(0));
@@ -800,7 +801,7 @@ fn timestamp_lookups_that_must_not_block_share_their_effort() {
     let mode = ReadMode::CachedOnly;
     assert!(matches!(view.offset_for_timestamp(time, up_to, mode), Err(Error::WouldBlock)));
 
-    let left = &mut 5_000;
+    let left = &mut crate::SearchLimits { effort_left: 5_000, ..Default::default() };
     assert!(view.offset_for_timestamp_within(time, up_to, mode, left).unwrap().is_some());
     assert!(view.max_timestamp_within(up_to, mode, left).unwrap().is_some());
     let third = view.offset_for_timestamp_within(time, up_to, mode, left);

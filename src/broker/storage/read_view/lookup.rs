@@ -4,8 +4,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use protocol::batch::BatchHeader;
-use protocol::compression::{Compression, DECOMPRESSED_BYTES_MAX};
+use protocol::batch::{self, BatchHeader};
+use protocol::compression::{self, Compression, DECOMPRESSED_BYTES_MAX};
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use super::{ReadUpTo, ReadView};
@@ -17,6 +17,22 @@ use crate::segment::Segment;
 
 /// The largest compressed batch that a thread which must not block reads in order to search it.
 const QUICK_BATCH_BYTES_MAX: usize = 16 * 1024;
+
+/// What a search by time may spend on compressed batches.
+#[derive(Debug, Clone, Copy)]
+pub struct SearchLimits {
+    /// The bytes that searches which must not block may still decompress.
+    pub effort_left: usize,
+    /// The memory of a decoder.
+    pub decoder_bytes_max: usize,
+}
+
+impl Default for SearchLimits {
+    /// Decompresses only if it may block, and then with any amount of memory.
+    fn default() -> SearchLimits {
+        SearchLimits { effort_left: 0, decoder_bytes_max: usize::MAX }
+    }
+}
 
 /// A record found by its timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,24 +73,44 @@ impl ReadView {
         up_to: ReadUpTo,
         mode: ReadMode,
     ) -> Result<Option<TimestampedOffset>, Error> {
-        self.offset_for_timestamp_within(timestamp, up_to, mode, &mut 0)
+        self.offset_for_timestamp_within(timestamp, up_to, mode, &mut SearchLimits::default())
     }
 
-    /// As [`Self::offset_for_timestamp`], but a search that must not block may decompress as far
-    /// as `effort_left` allows, in bytes, and subtracts what it has used.
+    /// As [`Self::offset_for_timestamp`], within `limits`, from which it subtracts its effort.
     ///
     /// # Errors
-    /// As [`ReadView::read`].
+    /// As [`ReadView::read`], and [`Error::DecoderTooLarge`].
     pub fn offset_for_timestamp_within(
         &self,
         timestamp: TimestampMs,
         up_to: ReadUpTo,
         mode: ReadMode,
-        effort_left: &mut usize,
+        limits: &mut SearchLimits,
     ) -> Result<Option<TimestampedOffset>, Error> {
         self.retry_on_truncation(|_| {
-            self.find_timestamp(timestamp, self.log_start(), self.bound(up_to), mode, effort_left)
+            self.find_timestamp(timestamp, self.log_start(), self.bound(up_to), mode, limits)
         })
+    }
+
+    /// The offset of [`Self::offset_for_timestamp`], or the start of its batch if the search would
+    /// take more than `decoder_bytes_max` of memory.
+    ///
+    /// # Errors
+    /// As [`ReadView::read`].
+    pub fn start_for_timestamp(
+        &self,
+        timestamp: TimestampMs,
+        up_to: ReadUpTo,
+        mode: ReadMode,
+        decoder_bytes_max: usize,
+    ) -> Result<Option<Offset>, Error> {
+        let limits = &mut SearchLimits { effort_left: 0, decoder_bytes_max };
+        match self.offset_for_timestamp_within(timestamp, up_to, mode, limits) {
+            Err(Error::DecoderTooLarge { from, .. }) => {
+                Ok((from < self.bound(up_to)).then_some(from))
+            }
+            found => Ok(found?.map(|found| found.offset)),
+        }
     }
 
     /// The first batch of a producer whose largest timestamp is at least `timestamp`, even if it
@@ -111,10 +147,10 @@ impl ReadView {
         up_to: ReadUpTo,
         mode: ReadMode,
     ) -> Result<Option<TimestampedOffset>, Error> {
-        self.max_timestamp_within(up_to, mode, &mut 0)
+        self.max_timestamp_within(up_to, mode, &mut SearchLimits::default())
     }
 
-    /// As [`Self::max_timestamp`], with the effort of [`Self::offset_for_timestamp_within`].
+    /// As [`Self::max_timestamp`], with the limits of [`Self::offset_for_timestamp_within`].
     ///
     /// # Errors
     /// As [`ReadView::read`].
@@ -122,7 +158,7 @@ impl ReadView {
         &self,
         up_to: ReadUpTo,
         mode: ReadMode,
-        effort_left: &mut usize,
+        limits: &mut SearchLimits,
     ) -> Result<Option<TimestampedOffset>, Error> {
         self.retry_on_truncation(|_| {
             let bound = self.bound(up_to);
@@ -140,7 +176,7 @@ impl ReadView {
             }
 
             if largest > TimestampMs::NONE {
-                self.find_timestamp(largest, Offset::ZERO, bound, mode, effort_left)
+                self.find_timestamp(largest, Offset::ZERO, bound, mode, limits)
             } else {
                 Ok(None)
             }
@@ -233,11 +269,11 @@ impl ReadView {
         from: Offset,
         bound: Offset,
         mode: ReadMode,
-        effort_left: &mut usize,
+        limits: &mut SearchLimits,
     ) -> Result<Option<TimestampedOffset>, Error> {
         let segments = self.segments();
         for segment in segments.iter().filter(|segment| segment.max_timestamp() >= timestamp) {
-            let found = self.record_at(&segments, segment, timestamp, from, mode, effort_left)?;
+            let found = self.record_at(&segments, segment, timestamp, from, mode, limits)?;
             if let Some(found) = found {
                 return Ok(Some(found).filter(|found| found.offset < bound));
             }
@@ -275,7 +311,7 @@ impl ReadView {
         timestamp: TimestampMs,
         from: Offset,
         mode: ReadMode,
-        effort_left: &mut usize,
+        limits: &mut SearchLimits,
     ) -> Result<Option<TimestampedOffset>, Error> {
         let position = self.position_before(segment, timestamp, mode)?;
         let mut scan = Scan::headers(segment, &self.files, position, segment.bytes(), mode);
@@ -294,7 +330,7 @@ impl ReadView {
             self.check_epoch(segment, &found.header)?;
 
             let leader_epoch = found.header.leader_epoch;
-            let record = first_record_at(&mut scan, &found, timestamp, from, mode, effort_left)?;
+            let record = first_record_at(&mut scan, &found, timestamp, from, mode, limits)?;
             if let Some((timestamp, offset)) = record {
                 return Ok(Some(TimestampedOffset { timestamp, offset, leader_epoch }));
             }
@@ -311,19 +347,31 @@ fn first_record_at(
     timestamp: TimestampMs,
     from: Offset,
     mode: ReadMode,
-    effort_left: &mut usize,
+    limits: &mut SearchLimits,
 ) -> Result<Option<(TimestampMs, Offset)>, Error> {
     if mode == ReadMode::MayBlock || matches!(found.header.compression(), Ok(Compression::None)) {
-        let record = scan.checked(found)?.first_record_at(timestamp, from, DECOMPRESSED_BYTES_MAX);
-        return record.map_err(Error::from_batch_error);
+        let batch = scan.checked(found)?;
+        let bytes_max = limits.decoder_bytes_max;
+        // A window takes memory only as far as it is filled.
+        let is_large = bytes_max < DECOMPRESSED_BYTES_MAX && batch.decoder_bytes() > bytes_max;
+        let limit = if is_large { bytes_max } else { DECOMPRESSED_BYTES_MAX };
+        return match batch.first_record_at(timestamp, from, limit) {
+            Err(batch::Error::Compression {
+                source: compression::Error::TooLarge { .. }, ..
+            }) if is_large => {
+                Err(Error::DecoderTooLarge { from: from.max(found.header.base_offset), bytes_max })
+            }
+            record => record.map_err(Error::from_batch_error),
+        };
     }
 
     // A small batch may take seconds to unpack. Unless a little work finds the record in the first
     // one, it counts as not cached.
-    if found.header.size_in_bytes() > QUICK_BATCH_BYTES_MAX.min(*effort_left) {
+    if found.header.size_in_bytes() > QUICK_BATCH_BYTES_MAX.min(limits.effort_left) {
         return Err(Error::WouldBlock);
     }
 
-    let record = scan.checked(found)?.first_record_if_quick(timestamp, from, effort_left);
+    let record =
+        scan.checked(found)?.first_record_if_quick(timestamp, from, &mut limits.effort_left);
     record.map(Some).ok_or(Error::WouldBlock)
 }
