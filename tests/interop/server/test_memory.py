@@ -4,6 +4,9 @@ import contextlib
 import os
 import select
 import socket
+import struct
+import time
+from compression import zstd
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -13,10 +16,11 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from harness.clusters import servers
 from harness.clusters.metrics import Scrape
 from harness.hosts import cgroups
-from harness.protocol import wire
+from harness.protocol import batches, wire
 
 MIB = 1 << 20
 LIMIT = 256 * MIB
+GROUP_RESOURCE, MESSAGE_TOO_LARGE = 32, 10
 RECORD = os.urandom(100_000)
 
 needs_cgroups = pytest.mark.skipif(cgroups.own_directory() is None, reason=cgroups.NEEDS_ROOT)
@@ -157,6 +161,68 @@ def test_batch_above_a_quarter_of_the_memory_is_refused():
         with wire.Connection(cluster.bootstrap) as connection:
             connection.send_raw((33 * MIB).to_bytes(4, "big"))
             harness.eventually(lambda: "Raise the memory limit" in cluster.tail())
+
+
+@contextlib.contextmanager
+def growing_less_than(process, limit_bytes):
+    before = process.memory()
+    yield
+    assert process.memory("VmHWM") - before < limit_bytes
+
+
+def describes_all_groups(cluster, count):
+    rows = [bytes([GROUP_RESOURCE]) + wire.compact_string(f"group-{number}") + b"\0" + wire.TAGS
+            for number in range(count)]
+    with wire.Connection(cluster.bootstrap, 120) as connection:
+        body = wire.compact_array(rows) + b"\1\0" + wire.TAGS
+        reader, _ = connection.call(wire.DESCRIBE_CONFIGS, 4, body)
+    assert (reader.int32(), reader.varint(), reader.int16()) == (0, count + 1, 0)
+    return b"request fewer resources" not in reader.data
+
+
+def test_many_large_descriptions_of_settings_take_turns():
+    with limited_by_setting() as cluster, ThreadPoolExecutor(8) as pool:
+        with growing_less_than(cluster.processes[1], 72 * MIB):
+            assert not any(pool.map(describes_all_groups, [cluster] * 8, [12_000] * 8))
+        assert all(pool.map(describes_all_groups, [cluster] * 8, [1000] * 8))
+
+
+def wide_batch(mebibytes, window_log, at_ms):
+    """A small batch whose record at `at_ms` follows so many zeros."""
+    records = [batches.record(delta, value=bytes(MIB), timestamp_delta=-1)
+               for delta in range(mebibytes)] + [batches.record(mebibytes)]
+    encoder = zstd.ZstdCompressor(options={zstd.CompressionParameter.window_log: window_log})
+    payload = b"".join(map(encoder.compress, records)) + encoder.flush()
+    return batches.batch(records, attributes=batches.ZSTD, timestamp=at_ms, payload=payload)
+
+
+def offset_at(cluster, topic, at_ms):
+    name = struct.pack(">h", len(topic)) + topic.encode()
+    body = struct.pack(">ii", -1, 1) + name + struct.pack(">iiq", 1, 0, at_ms)
+    with wire.Connection(cluster.bootstrap, 60) as connection:
+        reader, _ = connection.call(wire.LIST_OFFSETS, 1, body, flexible=False)
+    error, _, offset = struct.unpack(">hqq", reader.data[-18:])
+    return error, offset
+
+
+def test_search_by_time_fills_no_window_beyond_the_limit():
+    cases = {"narrow": (150, 21, (0, 150)), "wide": (20, 27, (0, 20)),
+             "too-wide": (150, 27, (MESSAGE_TOO_LARGE, -1))}
+    now = int(time.time() * 1000)
+    with harness.Heliograph(nodes=1) as source, limited_by_setting() as cluster:
+        for topic, (mebibytes, window_log, _) in cases.items():
+            harness.create_topic(source, topic, 1)
+            with wire.Connection(source.bootstrap, 60) as connection:
+                batch = wide_batch(mebibytes, window_log, now)
+                assert batches.produce(connection, topic, 0, batch) == (0, 0)
+        cluster.mirrors().create("standby", source.bootstrap)
+        cluster.mirrors().start("standby", ".*")
+        with growing_less_than(cluster.processes[1], 64 * MIB):
+            for topic, (mebibytes, _, expected) in cases.items():
+                harness.eventually(lambda topic=topic, end=mebibytes + 1:
+                                   offset_at(cluster, topic, -1) == (0, end))
+                assert offset_at(cluster, topic, now - 1) == (0, 0)
+                assert offset_at(cluster, topic, now) == expected
 
 
 def test_indexes_are_sparser_under_a_limit():

@@ -1,6 +1,7 @@
 """The console's page in headless Chromium. Every test also fails on a script error, a violation of
 the content security policy, a request to another origin, or an unexpected error response."""
 
+import http.client
 import io
 import json
 import re
@@ -15,7 +16,7 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegistryClient
-from harness.clients import load, transactions
+from harness.clients import confluent, load, transactions
 from harness.clusters import servers
 from harness.commands import browser
 from harness.protocol.share_offsets import ShareGroup
@@ -947,6 +948,149 @@ def test_topic_leads_to_its_consumers_whose_offsets_are_reset_once_they_stop(dev
         page.get_by_label("Move to").select_option(target)
         submit(page, "Reset")
         expect(cells(page, "Committed")).to_have_text([offset] * 2)
+
+
+def test_copied_group_is_reset_only_after_the_move_that_the_refusal_names(dev, page):
+    page.expected_errors += ["409"]
+    assert produce(dev, harness.create_topic(dev, "owned", 1), *[{"value": "v"}] * 3) == []
+    confluent.commit(dev, "owner", "owned", [2])
+    with harness.Heliograph(nodes=1) as copy, closing(page):
+        copy.mirrors().create("main", dev.bootstrap)
+        copy.mirrors().start("main", "owned")
+        page.expected_errors += ["404"]
+        page.goto(f"{copy.http}/#/groups/owner")
+        expect(cells(page, "Committed")).to_have_text("2")
+        button(page, "Reset offsets…").click()
+        submit(page, "Reset")
+        refusal = page.get_by_role("alert")
+        expect(refusal).to_contain_text("The mirror 'main' copies this group's offsets")
+        command = re.search("`kafka-mirrors (.*)`", refusal.text_content())[1]
+        moved = copy.mirrors().run(*command.split())
+        assert moved.returncode == 0, moved
+        submit(page, "Reset")
+        expect(cells(page, "Committed")).to_have_text("0")
+
+
+def test_group_leads_to_the_actor_of_its_coordinator(cluster, page):
+    confluent.commit(cluster, "led", harness.create_topic(cluster, "led", 1), [0])
+    page.goto(f"{cluster.http}/#/groups/led")
+    page.locator(".figure", has_text="Coordinator").get_by_role("link").click()
+    dialog = page.get_by_role("dialog")
+    expect(button(dialog, "Kill")).to_be_visible()
+    assert_fits(page)
+    assert cluster.chaos("kill", actors="coordinator:led") == [
+        dialog.get_by_role("heading").text_content()]
+
+
+def test_switchover_names_a_topic_that_stays_behind_before_it_begins(dev, page):
+    for topic in ("taken", "behind"):
+        harness.create_topic(dev, topic, 1)
+    with harness.Heliograph(nodes=1) as copy, closing(page):
+        copy.mirrors().create("main", dev.bootstrap)
+        copy.mirrors().start("main", "taken")
+        page.goto(f"{copy.http}/#/mirrors/main")
+        expect(card(page, "Overview")).to_contain_text(READY)
+        button(page, "Switch over…").click()
+        dialog = page.get_by_role("dialog")
+        expect(dialog.get_by_text("behind", exact=True)).to_be_visible()
+        expect(button(dialog, "Switch over")).to_be_enabled()
+
+
+@pytest.mark.parametrize("removal", ["emptied", "replaced"])
+def test_list_that_has_stopped_following_drops_deleted_records(dev, page, removal):
+    topic = harness.create_topic(dev, f"held-{removal}", 1)
+    assert produce(dev, topic, {"value": "old"}) == []
+    page.goto(f"{dev.http}/#/topics/{topic}/records")
+    button(page, "Record 0 of partition 0").click()
+    page.keyboard.press("Escape")
+    expect(page.get_by_label("Follow")).not_to_be_checked()
+
+    # The page learns of it only afterwards, as when `dev` has been restarted.
+    page.expected_errors += ["ERR_FAILED"]
+    page.route("**/api/topic?*", lambda route: route.abort())
+    expect(page.get_by_text("This is out of date.")).to_be_visible()
+    admin = AdminClient({"bootstrap.servers": dev.bootstrap})
+    if removal == "emptied":
+        (deleted,) = admin.delete_records([TopicPartition(topic, 0, 1)]).values()
+        deleted.result(30)
+    else:
+        admin.delete_topics([topic])[topic].result(30)
+        harness.create_topic(dev, topic, 1)
+    assert produce(dev, topic, {"value": "new"}) == []
+    page.unroute_all()
+    expect(cells(page, "Value")).to_have_text(["new"])
+
+
+def test_record_that_is_gone_does_not_open_as_if_it_existed(dev, page):
+    assert produce(dev, harness.create_topic(dev, "gone", 1), {"value": "old"}) == []
+    page.goto(f"{dev.http}/#/topics/gone/records")
+    button(page, "Record 0 of partition 0").focus()
+    page.expected_errors += ["ERR_FAILED"]
+    page.route("**/api/topic?*", lambda route: route.abort())
+    expect(page.get_by_text("This is out of date.")).to_be_visible()
+    admin = AdminClient({"bootstrap.servers": dev.bootstrap})
+    (deleted,) = admin.delete_records([TopicPartition("gone", 0, 1)]).values()
+    deleted.result(30)
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("dialog")).to_contain_text("This record no longer exists")
+    expect(page.get_by_text("old", exact=True)).to_have_count(0)
+
+
+def test_search_finds_a_value_as_it_is_shown(dev, page):
+    values = [b"\xff\x00\xfe", "zero\u200bwidth", "long " * 100, b"\xfd" * 300, "x" + "😀" * 200]
+    records = [{"key": f"key-{number}", "value": value} for number, value in enumerate(values)]
+    marked = {"key": "key-5", "value": "A", "headers": {"mark": b"\xab\xcd"}}
+    assert produce(dev, harness.create_topic(dev, "shown", 1), *records, marked) == []
+    page.goto(f"{dev.http}/#/topics/shown/records")
+    expect(cells(page, "Value")).to_have_count(6)
+    previews = cells(page, "Value").locator(".mono").all_text_contents()[:0:-1]
+    for key, text in [*enumerate(previews), (0, "FF 00 FE"), (5, "ab cd"), (5, "mark=abcd")]:
+        expect(search(page, text)).to_have_text("Finished. 1 found in 6 records.")
+        expect(cells(page, "Key")).to_have_text(f"key-{key}")
+    expect(search(page, "41")).to_have_text("Finished. 0 found in 6 records.")
+
+
+def test_headers_keep_their_order_and_a_missing_partition_is_named(dev, page):
+    harness.create_topic(dev, "typed", 2)
+    page.goto(f"{dev.http}/#/topics/typed/records")
+    button(page, "Write a record…").click()
+    submit(page, "Write", Value="v", Headers="zz=a\n10=b\n2=c")
+    button(page, "Record 0 of partition 0").click()
+    expect(page.locator("dialog pre")).to_have_text(["v", "a", "b", "c"])
+    page.keyboard.press("Escape")
+
+    partition = card(page, "Records").get_by_label("Partition", exact=True)
+    for missing in ("2", "-1"):
+        partition.fill(missing)
+        expect(page.get_by_text(f"There is no partition {missing}")).to_be_visible()
+        expect(cells(page, "Value")).to_have_count(0)
+    partition.fill("0")
+    expect(cells(page, "Value")).to_have_text("v")
+
+
+def test_page_loads_in_a_browser_that_is_slow_to_send_its_request(dev, page):
+    def request_late(route):
+        address = urllib.parse.urlsplit(route.request.url)
+        with closing(http.client.HTTPConnection(address.netloc, timeout=30)) as connection:
+            connection.connect()
+            time.sleep(2.5)
+            try:
+                connection.request("GET", address.path)
+                route.fulfill(body=connection.getresponse().read(), content_type="text/javascript")
+            except OSError:
+                route.abort()
+
+    page.route("**/assets/table.js", request_late)
+    page.goto(dev.http)
+    expect(link(page, "Topics")).to_be_visible()
+
+
+def test_internal_topic_is_not_shown_to_inherit_unclean_elections(page):
+    unclean = "unclean.leader.election.enable"
+    with harness.Heliograph(nodes=1, overrides={unclean: "true"}) as own, closing(page):
+        for topic, value in ("orders", "true"), ("__consumer_offsets", "false"):
+            page.goto(f"{own.http}/#/topics/{harness.create_topic(own, topic, 1)}/settings")
+            expect(cells(row(page, unclean), "Value")).to_have_text(value)
 
 
 def test_schemas_page_shows_versions_and_references(dev, page):
