@@ -17,6 +17,7 @@ use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::Error;
 use crate::mirrors::guard;
 use crate::mirrors::source::SOURCE_TIMEOUT;
+use crate::mirrors::source::scan::TopicListing;
 
 /// Whether this cluster has no authorizer although it has users to tell apart, and its operator
 /// has not accepted that all of them can read what the mirror copies.
@@ -87,9 +88,12 @@ pub(crate) async fn check_start(
     // If the mirror copies ACLs, a new topic is closed until a sync has listed them.
     let stay_closed = topics == StartedTopics::AllNew && !image.acl_rules(mirror).is_empty();
     let may_start_without = stay_closed || has_waiver(host, &image, mirror, waivers::ACLS);
-    match changes(context, &image, |_| true).await {
+    let compare = |at_source: Vec<Acl>| Ok(image.denial_changes(mirror, &at_source, |_| true)?);
+    match read_all(context).await.and_then(compare) {
         // Only a sync removes denials, once it knows that the source has lost no data.
         Ok(changes) => Ok(changes.into_iter().filter(|change| !change.is_removed).collect()),
+        // Such a source never has any to apply, and the verdict says so.
+        Err(Error::Problem(Problem::SourceAclsUnknown)) => Ok(Vec::new()),
         Err(Error::Problem(_)) if may_start_without => Ok(Vec::new()),
         Err(Error::Problem(cause)) => {
             Err(Problem::StartNeedsDenials { cause: cause.into() }.into())
@@ -138,26 +142,30 @@ pub(super) async fn sync(context: &MirrorContext) -> Result<(), Error> {
     }
 
     let listing = context.shared.inventory.load_full();
-    let is_at_source = |topic: &TopicImage| {
-        let listed = listing.as_ref().and_then(|listing| listing.topics.get(&topic.name));
-        listed.is_some_and(|listed| image.may_be_same_topic(topic.id, listed.topic_id))
-    };
-    let changes = match changes(context, &image, is_at_source).await {
+    let found = read_all(context).await.and_then(|at_source| {
+        Ok((changes(context, &image, &at_source, listing.as_deref())?, at_source))
+    });
+    let (changed, at_source) = match found {
+        Err(Error::Problem(Problem::SourceAclsUnknown)) => return Ok(()),
         Err(Error::Problem(_)) if has_waiver(host, &image, context.mirror(), waivers::ACLS) => {
             return Ok(());
         }
-        changes => changes?,
+        found => found?,
     };
 
     // A new denial opens nothing, so it is safe even if the source has lost data.
     let (removals, additions): (Vec<_>, Vec<_>) =
-        changes.into_iter().partition(|change| change.is_removed);
+        changed.into_iter().partition(|change| change.is_removed);
     record(context, additions).await?;
-    if !removals.is_empty() {
-        let _permit = guard::permit_change(context).await?;
-        record(context, removals).await?;
+    if removals.is_empty() {
+        return Ok(());
     }
-    Ok(())
+
+    // Since the topics were listed, one may have been deleted together with its denials.
+    let (_, scan) = Box::pin(guard::list_source(context)).await?;
+    let confirmed = changes(context, &image, &at_source, Some(&scan.listing()))?;
+    let _permit = guard::permit_change(context).await?;
+    record(context, confirmed).await
 }
 
 async fn record(context: &MirrorContext, denial_changes: Vec<DenialChange>) -> Result<(), Error> {
@@ -179,15 +187,23 @@ async fn record(context: &MirrorContext, denial_changes: Vec<DenialChange>) -> R
 
 /// `before` is an image from before the source is queried, so that only a denial which is older
 /// than the response can be removed.
-async fn changes(
+fn changes(
     context: &MirrorContext,
     before: &MetadataImage,
-    is_at_source: impl Fn(&TopicImage) -> bool,
+    at_source: &[Acl],
+    listing: Option<&TopicListing>,
 ) -> Result<Vec<DenialChange>, Error> {
+    let is_at_source = |topic: &TopicImage| {
+        let listed = listing.and_then(|listing| listing.topics.get(&topic.name));
+        listed.is_some_and(|listed| before.may_be_same_topic(topic.id, listed.topic_id))
+    };
+    Ok(before.denial_changes(context.mirror(), at_source, is_at_source)?)
+}
+
+/// The source's denials on topics.
+async fn read_all(context: &MirrorContext) -> Result<Vec<Acl>, Error> {
     let mut at_source = match read(context, denials_on_topics()).await {
         Err(Error::Problem(Problem::NoSourceAuthorizer)) => Vec::new(),
-        // Such a source never has any to apply, and the verdict says so.
-        Err(Error::Problem(Problem::SourceAclsUnknown)) => return Ok(Vec::new()),
         read => read?,
     };
     // The source may itself be a copy, whose denials are not among its ACLs.
@@ -200,7 +216,7 @@ async fn changes(
         }
     }
 
-    Ok(before.denial_changes(context.mirror(), &at_source, is_at_source)?)
+    Ok(at_source)
 }
 
 fn denials_on_topics() -> DescribeAclsRequest {
