@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use config::MirrorConfig;
 use mirror::offset_ownership::left_behind::LeftOffset;
-use mirror::offset_ownership::{began_on_destination, is_clash};
+use mirror::offset_ownership::{OffsetPhase, began_on_destination, is_clash};
 use protocol::ids::{TopicId, TopicIdPartition};
 use protocol::messages::move_mirror_groups_response::GroupComparison;
 use protocol::offset_origin::OffsetOrigin;
-use raft::MetadataImage;
+use raft::acl::{Acl, ResourceType};
+use raft::{MetadataImage, Site};
 
 use super::groups::{self, GroupOffsets, ReadPurpose, SourceGroups, SourceOffset};
 use super::left_behind::{self, LeftOffsets};
@@ -118,6 +119,55 @@ fn found_offsets(
 fn has_begun_here(group: &str, stored: &StoredOffsets) -> bool {
     let origins = stored.origins.of(group).into_iter().map(|(_, origin)| origin);
     began_on_destination(&origins.collect::<Vec<_>>())
+}
+
+/// The groups that some ACLs apply to, and that have moved by committing here: with a claim, or in
+/// a stopped topic. A selected group that never had a copied offset may be a mere trial.
+pub(in crate::mirrors) async fn moved_by_commit(
+    context: &MirrorContext,
+    acls: &[Acl],
+) -> Result<Vec<String>, Error> {
+    let image = context.host.image();
+    let mirror = context.mirror();
+    if image.mirror_policy(mirror).writes == Site::Source
+        || acls.iter().all(|acl| acl.resource_type != ResourceType::Group)
+    {
+        return Ok(Vec::new());
+    }
+
+    let listed = local_groups(context, &image).await?;
+    let names: BTreeSet<&str> = listed.iter().map(|group| group.group_id.as_str()).collect();
+    let reached: BTreeSet<&str> =
+        acls.iter().flat_map(|acl| acl.reach(ResourceType::Group, &names)).collect();
+    let mut queries: Vec<_> = listed.iter().map(GroupQuery::of).collect();
+    queries.retain(|query| reached.contains(query.name));
+    if queries.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let patterns = image.group_patterns(mirror);
+    let mut errors = Vec::new();
+    let reader = LocalReader::open(context, &mut errors).await;
+    let mut moved = Vec::new();
+    for queries in queries.chunks(GROUPS_PER_READ) {
+        let stored = reader.read(queries, &mut errors).await;
+        for group in queries.iter().map(|query| query.name) {
+            let origins = stored.origins.of(group);
+            let reads_stopped_topic = origins.iter().any(|(id, origin)| {
+                let offset = stored.image.stored_offset(mirror, *id, *origin);
+                !origin.is_copy() && offset.is_some_and(|one| one.phase == OffsetPhase::Stopped)
+            });
+            let is_selected = patterns.as_ref().is_some_and(|patterns| patterns.matches(group));
+            let may_be_trial = is_selected && has_begun_here(group, &stored);
+            if !may_be_trial
+                && (reads_stopped_topic || stored.image.owns_group(mirror, group, origins))
+            {
+                moved.push(group.to_owned());
+            }
+        }
+    }
+    join_errors(errors)?;
+    Ok(moved)
 }
 
 /// Returns the groups in `due` to the source for good. A claim from before the start that gets no

@@ -17,6 +17,7 @@ use crate::host::controller_client;
 use crate::mirrors::context::{CALL_TIMEOUT, MirrorContext};
 use crate::mirrors::error::Error;
 use crate::mirrors::guard::{self, ChangePermit};
+use crate::mirrors::offsets::owners;
 use crate::mirrors::source::SOURCE_TIMEOUT;
 use crate::mirrors::sync_status::StepResult;
 
@@ -99,13 +100,14 @@ async fn copy(context: &MirrorContext, before: &MetadataImage, waiting: NewTopic
     let theirs: BTreeSet<_> = acls.iter().filter_map(|acl| Acl::try_from(acl).ok()).collect();
     let new = before.acls.pending_topics(mirror).filter_map(|topic| before.topics.id_of(topic));
     let new_topics = new.filter(|_| waiting == NewTopics::Open).map(|id| id.0).collect();
-    let request = RecordMirrorAclsRequest {
+    let mut request = RecordMirrorAclsRequest {
         mirror: mirror.to_owned(),
         rules,
         new_topics,
         acls,
-        denial_changes: Vec::new(),
+        ..RecordMirrorAclsRequest::default()
     };
+    let spared = Box::pin(spare_moved_groups(context, &theirs, &mut request)).await;
 
     // Most syncs find no difference, and need not occupy the controller.
     let mut after = MetadataImage::clone(&host.image());
@@ -116,6 +118,7 @@ async fn copy(context: &MirrorContext, before: &MetadataImage, waiting: NewTopic
         tracing::info!(mirror, changes = changes.records.len(), "copied the source's ACLs");
         after.replay_batch(&changes.records)?;
     }
+    spared?;
 
     let kept = after.acls.copied_by(mirror).filter(|acl| !theirs.contains(*acl)).count();
     let missing = after.count_missing_denials(mirror, &theirs, &omitted);
@@ -130,6 +133,37 @@ async fn copy(context: &MirrorContext, before: &MetadataImage, waiting: NewTopic
         (kept > 0).then_some(Problem::DeletedAclsKept { count: kept }),
     ];
     Ok(Problem::several(notes.into_iter().flatten()))
+}
+
+/// Names in the request the groups that have moved without a command, if their ACLs would change.
+///
+/// # Errors
+/// Their coordinators do not respond, and the source has deleted ACLs of groups. The request then
+/// keeps those, and still makes all other changes.
+async fn spare_moved_groups(
+    context: &MirrorContext,
+    theirs: &BTreeSet<Acl>,
+    request: &mut RecordMirrorAclsRequest,
+) -> Result<(), Error> {
+    let image = context.host.image();
+    let moved = image.moved_resources(context.mirror());
+    let may_change =
+        |acl: &Acl| acl.resource_type == ResourceType::Group && !moved.have_group_of(acl);
+    let copies = image.acls.copied_by(context.mirror());
+    let deleted: Vec<Acl> =
+        copies.filter(|acl| may_change(acl) && !theirs.contains(*acl)).cloned().collect();
+    let added = theirs.iter().filter(|acl| may_change(acl) && !image.acls.contains(acl));
+    let changing: Vec<Acl> = added.chain(&deleted).cloned().collect();
+
+    match owners::moved_by_commit(context, &changing).await {
+        Ok(groups) => request.moved_groups = groups,
+        Err(_) if deleted.is_empty() => {}
+        Err(error) => {
+            request.acls.extend(deleted.into_iter().map(SourceAcl::from));
+            return Err(error);
+        }
+    }
+    Ok(())
 }
 
 async fn apply(

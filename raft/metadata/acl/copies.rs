@@ -3,7 +3,8 @@
 //! A mirror deletes only ACLs that it copied, and only if no other mirror has copied them too. An
 //! ACL that a client creates here, before or after a copy, belongs to this cluster. So do the ACLs
 //! of stopped topics and moved groups, and all of them once every topic is stopped or the mirror
-//! is deleted.
+//! is deleted. If the source deletes a pattern that also reaches what has not moved, an ACL for
+//! each name that has moved replaces it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -148,10 +149,16 @@ impl MetadataImage {
         (stopped, mirrored)
     }
 
-    /// What has moved from a mirror's source to this cluster.
+    /// What commands have moved from a mirror's source to this cluster.
     pub fn moved_resources<'a>(&'a self, mirror: &'a str) -> MovedResources<'a> {
-        let (topics, _) = self.topics_by_stop(mirror);
-        MovedResources { topics, groups: self.moved_groups(mirror).into_iter().collect() }
+        let (topics, mut remaining_topics) = self.topics_by_stop(mirror);
+        if !remaining_topics.is_empty() {
+            // Clients can still read the copies of deleted topics.
+            let deleted = self.mirror_topics(mirror).filter(|topic| self.is_deleted_copy(topic));
+            remaining_topics.extend(deleted.map(|topic| topic.name.as_str()));
+        }
+        let groups = self.moved_groups(mirror).into_iter().collect();
+        MovedResources { topics, groups, remaining_topics }
     }
 
     /// Brings a mirror's copies up to date with its source's ACLs, and makes new topics readable.
@@ -178,7 +185,7 @@ impl MetadataImage {
         let source_acls: BTreeSet<Acl> =
             request.acls.iter().map(Acl::try_from).collect::<Result<_, _>>()?;
         let acls = &self.acls;
-        let moved = self.moved_resources(&mirror);
+        let moved = self.moved_resources(&mirror).with_groups(&request.moved_groups);
         let removed = acls.copied_by(&mirror).filter(|acl| !source_acls.contains(*acl));
         let removed: Vec<_> = removed.filter(|acl| !moved.depend_on(acl)).collect();
         let remainders = removed.iter().flat_map(|acl| moved.remainder_of(acl));
@@ -455,5 +462,19 @@ impl TryFrom<&SourceAcl> for Acl {
             operation: source.operation,
             permission_type: source.permission_type,
         })
+    }
+}
+
+impl From<Acl> for SourceAcl {
+    fn from(acl: Acl) -> SourceAcl {
+        SourceAcl {
+            resource_type: acl.resource_type.code(),
+            resource_name: acl.name,
+            pattern_type: acl.pattern_type.code(),
+            principal: acl.principal,
+            host: acl.host,
+            operation: acl.operation.code(),
+            permission_type: acl.permission.code(),
+        }
     }
 }

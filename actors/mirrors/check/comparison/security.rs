@@ -15,13 +15,17 @@ use protocol::error_code::ErrorCode;
 use protocol::messages::{
     DescribeTransactionsRequest, DescribeUserScramCredentialsRequest, ListTransactionsRequest,
 };
-use raft::acl::{Acl, AclRules, Operation, Permission, ResourceType, applies_to_any, first_match};
+use raft::acl::{
+    Acl, AclRules, MovedResources, Operation, Permission, ResourceType, applies_to_any,
+    first_match,
+};
 use raft::{MetadataImage, ResourceKind};
 
 use super::{Compared, Comparer};
 use crate::host::Host;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::Error;
+use crate::mirrors::offsets::owners;
 use crate::mirrors::source::{SOURCE_TIMEOUT, temporary};
 use crate::mirrors::sync::{acls, quotas};
 
@@ -190,6 +194,11 @@ impl Comparer<'_> {
                 && !moved.have_group_of(acl)
                 && (acl.resource_type != ResourceType::Topic || applies_to_any(acl, &topics))
         });
+        let is_filtered = !self.image.acl_rules(mirror).is_empty();
+        if is_filtered && !has_failed_over {
+            let moved = self.moved_resources(&missing).await;
+            missing.retain(|acl| !moved.have_group_of(acl));
+        }
         let is_applied = |acl: &Acl| self.image.applies_denial(mirror, acl);
         let unapplied: Vec<_> = missing
             .extract_if(.., |acl| {
@@ -199,7 +208,6 @@ impl Comparer<'_> {
             .collect();
         missing.retain(|acl| acl.denial_of_reading().as_ref() != Some(acl) || !is_applied(acl));
 
-        let is_filtered = !self.image.acl_rules(mirror).is_empty();
         let missing_with = |permission| {
             missing.iter().filter(move |acl| acl.permission == permission).map(acl_item)
         };
@@ -220,10 +228,18 @@ impl Comparer<'_> {
         let at_source: BTreeSet<_> =
             selected.iter().filter_map(|binding| Acl::try_from(binding).ok()).collect();
         let copies = self.image.acls.copied_by(self.context.mirror());
-        let moved = self.image.moved_resources(self.context.mirror());
-        let permissions =
-            copies.filter(|acl| acl.permission == Permission::Allow && !moved.depend_on(acl));
-        Ok(permissions.filter(|acl| !at_source.contains(*acl)).map(acl_item).collect())
+        let permissions = copies.filter(|acl| acl.permission == Permission::Allow);
+        let revoked: Vec<Acl> =
+            permissions.filter(|acl| !at_source.contains(*acl)).cloned().collect();
+        let moved = self.moved_resources(&revoked).await;
+        Ok(revoked.iter().filter(|acl| !moved.depend_on(acl)).map(acl_item).collect())
+    }
+
+    /// What has moved, as far as these ACLs are concerned. While a group's coordinator does not
+    /// respond, their differences are reported.
+    async fn moved_resources(&self, acls: &[Acl]) -> MovedResources<'_> {
+        let groups = Box::pin(owners::moved_by_commit(self.context, acls)).await;
+        self.image.moved_resources(self.context.mirror()).with_groups(&groups.unwrap_or_default())
     }
 
     pub(super) async fn quotas(&self) -> Compared {
