@@ -120,6 +120,8 @@ async fn copy(context: &MirrorContext, before: &MetadataImage, waiting: NewTopic
     }
     spared?;
 
+    let theirs: BTreeSet<_> =
+        after.with_denials_divided(mirror, theirs.into_iter().collect()).into_iter().collect();
     let kept = after.acls.copied_by(mirror).filter(|acl| !theirs.contains(*acl)).count();
     let missing = after.count_missing_denials(mirror, &theirs, &omitted);
     let selected_denials = theirs.iter().filter(|acl| {

@@ -33,6 +33,9 @@ use crate::metadata::records::{MetadataRecord, MirrorDesired, ResourceKind};
 /// This is enough for about 100,000 changes.
 const CHANGES_BYTES_MAX: usize = 8 << 20;
 
+/// Bounds the ACLs for single topics that stand for a source's denials with patterns.
+const DIVIDED_BYTES_MAX: usize = CHANGES_BYTES_MAX / 4;
+
 /// The record by which a mirror copies an ACL, which it may then delete.
 fn claim(mirror: &MirrorName, acl: &Acl) -> MetadataRecord {
     let record = MirrorAcl { mirror: mirror.clone(), acl: acl.clone(), is_copy: true };
@@ -182,8 +185,9 @@ impl MetadataImage {
         if self.has_failed_over(&mirror) {
             return Ok(Decision::unchanged(RecordMirrorAclsResponse::default()));
         }
+        let source_acls = request.acls.iter().map(Acl::try_from).collect::<Result<_, _>>()?;
         let source_acls: BTreeSet<Acl> =
-            request.acls.iter().map(Acl::try_from).collect::<Result<_, _>>()?;
+            self.with_denials_divided(&mirror, source_acls).into_iter().collect();
         let acls = &self.acls;
         let moved = self.moved_resources(&mirror).with_groups(&request.moved_groups);
         let removed = acls.copied_by(&mirror).filter(|acl| !source_acls.contains(*acl));
@@ -221,6 +225,43 @@ impl MetadataImage {
         Ok(Decision::new(records, RecordMirrorAclsResponse::default()))
     }
 
+    /// A source's ACLs as its mirror follows them. A new denial whose pattern would lock a user out
+    /// of a stopped topic becomes one for each topic, so that those for the copies can be in force
+    /// alone. If these were too many, it stays whole.
+    pub fn with_denials_divided(&self, mirror: &str, source_acls: Vec<Acl>) -> Vec<Acl> {
+        let MovedResources { topics: stopped, remaining_topics, .. } =
+            self.moved_resources(mirror);
+        let all: BTreeSet<&str> = stopped.union(&remaining_topics).copied().collect();
+        let must_be_divided = |acl: &Acl| {
+            acl.permission == Permission::Deny
+                && applies_to_any(acl, &remaining_topics)
+                && !self.acls.contains(acl)
+                && acl.reach(ResourceType::Topic, &stopped).any(|topic| self.locks_out(acl, topic))
+        };
+
+        let mut bytes = 0;
+        let mut divided = Vec::new();
+        for acl in source_acls {
+            if bytes <= DIVIDED_BYTES_MAX && must_be_divided(&acl) {
+                let topics = acl.reach(ResourceType::Topic, &all);
+                let parts: Vec<_> = topics.map(|topic| acl.narrowed_to(topic)).collect();
+                bytes += parts.iter().map(Acl::encoded_bytes_max).sum::<usize>();
+                if bytes <= DIVIDED_BYTES_MAX {
+                    divided.extend(parts);
+                    continue;
+                }
+            }
+            divided.push(acl);
+        }
+        divided
+    }
+
+    /// Whether a denial would take away a permission on a topic.
+    fn locks_out(&self, denial: &Acl, topic: &str) -> bool {
+        denial.principal == EVERYONE
+            || Grants::of(self.acls.applying_to(topic)).are_limited_by(denial)
+    }
+
     /// The source's ACLs that the mirror has yet to claim, unless they are for what has moved.
     fn acls_to_copy<'a>(
         &self,
@@ -235,7 +276,6 @@ impl MetadataImage {
         // A new permission for a prefix also reaches stopped topics, so the denials that limit it
         // are copied too. But no existing permission is taken away: a denial may be meant to close
         // only the source's topic, or its group.
-        let existing = Grants::of(acls.iter().filter(|acl| applies_to_any(acl, &stopped)));
         let new =
             source_acls.iter().filter(|acl| applies_to_any(acl, &stopped) && !acls.contains(acl));
         let new = Grants::of(new.filter(|acl| !is_of_stopped(acl)));
@@ -246,8 +286,7 @@ impl MetadataImage {
             let copiers: Vec<_> = acls.copiers(acl).collect();
             let is_local = copiers.is_empty() && acls.contains(acl);
             let is_exception = new.are_limited_by(acl)
-                && !existing.are_limited_by(acl)
-                && acl.principal != EVERYONE;
+                && !acl.reach(ResourceType::Topic, &stopped).any(|one| self.locks_out(acl, one));
             let locks_out = of_moved_groups.are_limited_by(acl)
                 || (acl.permission == Permission::Deny && acl.principal == EVERYONE);
             let disturbs_group =

@@ -186,6 +186,10 @@ impl Comparer<'_> {
         let mut inaccessible =
             without_permission(&topics, missing.iter().chain(self.image.acls.iter()));
         inaccessible.retain(|topic| !self.ignored.matches(topic));
+        let is_filtered = !self.image.acl_rules(mirror).is_empty();
+        if is_filtered {
+            missing = self.image.with_denials_divided(mirror, missing);
+        }
         missing.retain(|acl| {
             !self.image.acls.contains(acl)
                 && self.is_checked(acl.principal.strip_prefix("User:").unwrap_or(&acl.principal))
@@ -194,7 +198,6 @@ impl Comparer<'_> {
                 && !moved.have_group_of(acl)
                 && (acl.resource_type != ResourceType::Topic || applies_to_any(acl, &topics))
         });
-        let is_filtered = !self.image.acl_rules(mirror).is_empty();
         if is_filtered && !has_failed_over {
             let moved = self.moved_resources(&missing).await;
             missing.retain(|acl| !moved.have_group_of(acl));
