@@ -55,10 +55,12 @@ impl Denial {
 
 /// A connection's permissions on the topics that it produces to or fetches from, so that those
 /// requests cost the same with any number of ACLs. Valid for one version of the ACLs and one
-/// login.
+/// login. A source's denials also depend on the state of topics, so with any of those it is valid
+/// for one image.
 #[derive(Debug, Default)]
 pub struct AccessCache {
     acls: Weak<AclsImage>,
+    image: Option<Weak<MetadataImage>>,
     session: Weak<Session>,
     topics: BTreeMap<TopicName, Operations>,
 }
@@ -240,9 +242,7 @@ impl CallerAccess<'_> {
     /// # Errors
     /// The caller lacks the permission.
     pub fn check_cached(&self, operation: Operation, topic: &TopicName) -> Result<(), Denial> {
-        if self.cached(topic).is_some_and(|allowed| allowed.contains(operation))
-            && !(operation == Operation::Read && self.is_denied_by_source(topic))
-        {
+        if self.cached(topic).is_some_and(|allowed| allowed.contains(operation)) {
             return Ok(());
         }
         self.check(operation, ResourceType::Topic, topic)
@@ -253,18 +253,21 @@ impl CallerAccess<'_> {
         let acls = &image.acls;
         let session = &self.context.session;
         let mut cache = self.context.access_cache.as_ref()?.lock();
+        let denying = Some(image).filter(|image| image.has_source_denials());
         // A weak pointer keeps its address from being reused.
         if cache.acls.as_ptr() != Arc::as_ptr(acls)
+            || cache.image.as_ref().map(Weak::as_ptr) != denying.map(Arc::as_ptr)
             || cache.session.as_ptr() != Arc::as_ptr(session)
         {
             let acls = Arc::downgrade(acls);
             let session = Arc::downgrade(session);
-            *cache = AccessCache { acls, session, topics: BTreeMap::new() };
+            let image = denying.map(Arc::downgrade);
+            *cache = AccessCache { acls, image, session, topics: BTreeMap::new() };
         }
         if let Some(allowed) = cache.topics.get(topic) {
             return Some(*allowed);
         }
-        let allowed = self.operations_by_acls(ResourceType::Topic, topic);
+        let allowed = self.operations(ResourceType::Topic, topic);
         if cache.topics.len() < CACHED_TOPICS_MAX {
             cache.topics.insert(topic.clone(), allowed);
         }
@@ -286,7 +289,6 @@ impl CallerAccess<'_> {
         }
     }
 
-    /// This is not cached, because it also depends on the topic's state in its mirror.
     fn is_denied_by_source(&self, topic: &str) -> bool {
         matches!(&self.policy, Policy::Acls { image, .. }
             if image.is_denied_by_source(self.caller(), topic))

@@ -319,6 +319,11 @@ impl MetadataImage {
         missing.count()
     }
 
+    /// Whether any topic may be closed to somebody by a mirror's source.
+    pub fn has_source_denials(&self) -> bool {
+        !self.denials.is_empty()
+    }
+
     /// Whether a mirror's source keeps the caller from reading a topic.
     pub fn is_denied_by_source(&self, caller: AclCaller<'_>, topic: &str) -> bool {
         if self.denials.is_empty() {
