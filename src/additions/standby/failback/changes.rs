@@ -26,8 +26,6 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const TOPIC: i8 = 2;
 const CLUSTER: i8 = 4;
 const CLUSTER_MIRROR: i8 = 8;
-/// The pattern type of an ACL whose name is a prefix.
-const PREFIXED: i8 = 4;
 
 type AllQuotas = BTreeMap<Entity, Quotas>;
 
@@ -339,10 +337,9 @@ fn acl_changes(
         acl.resource_type == CLUSTER || (is_broad && acl.permission != DENY)
     };
     let concerns_run = |acl: &Acl| {
-        let matches = |topic: &String| {
-            *topic == acl.name || (acl.pattern_type == PREFIXED && topic.starts_with(&acl.name))
-        };
-        acl.resource_type != TOPIC || acl.name == "*" || topics.iter().any(matches)
+        acl.resource_type != TOPIC
+            || acl.name == "*"
+            || topics.iter().any(|one| acl.applies_to(one))
     };
 
     Changes::of(added.chain(removed.map(StandbyDifference::AclOnlyAtSource)), |difference| {

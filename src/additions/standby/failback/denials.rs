@@ -11,7 +11,6 @@ use protocol::error_code::ErrorCode;
 
 const TOPIC: i8 = 2;
 const LITERAL: i8 = 3;
-const PREFIXED: i8 = 4;
 const READ: i8 = AclOperation::Read as i8;
 
 /// The denials that the standby applies to the topics of a mirror, each for one topic.
@@ -64,7 +63,7 @@ pub(super) fn compare(
     let mut found = SourceDenials::default();
     let own = denying_reads(on_standby);
     for acl in denying_reads(at_source) {
-        let mut affected = topics.iter().filter(|topic| applies_to(acl, topic)).peekable();
+        let mut affected = topics.iter().filter(|topic| acl.applies_to(topic)).peekable();
         if affected.peek().is_none() {
             continue;
         }
@@ -91,18 +90,10 @@ fn denying_reads(acls: &BTreeSet<Acl>) -> Vec<&Acl> {
     acls.iter().filter(denies_reading).collect()
 }
 
-fn applies_to(acl: &Acl, topic: &str) -> bool {
-    if acl.pattern_type == PREFIXED {
-        topic.starts_with(&acl.name)
-    } else {
-        acl.name == topic || acl.name == "*"
-    }
-}
-
 /// Whether one of some denials of reading covers a `denial` for a single topic.
 fn is_implied(denial: &Acl, others: &[&Acl]) -> bool {
     others.iter().any(|acl| {
-        applies_to(acl, &denial.name)
+        acl.applies_to(&denial.name)
             && (acl.principal == denial.principal || acl.principal == "User:*")
             && (acl.host == denial.host || acl.host == "*")
     })
@@ -110,6 +101,8 @@ fn is_implied(denial: &Acl, others: &[&Acl]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use client::admin::acls::PREFIXED;
+
     use super::*;
 
     fn denial(name: &str, pattern_type: i8) -> Acl {

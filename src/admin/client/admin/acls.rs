@@ -13,6 +13,8 @@ use crate::{Result, check_code};
 pub const ANY: i8 = 1;
 /// The permission of an ACL that denies.
 pub const DENY: i8 = 2;
+/// The pattern type of an ACL whose name is a prefix.
+pub const PREFIXED: i8 = 4;
 /// Well below the number of ACLs that Kafka creates in one request.
 const CREATIONS_MAX: usize = 2_000;
 
@@ -69,6 +71,17 @@ pub struct Acl {
     pub host: String,
     pub operation: i8,
     pub permission: i8,
+}
+
+impl Acl {
+    /// Whether its pattern matches the name of a resource.
+    pub fn applies_to(&self, name: &str) -> bool {
+        if self.pattern_type == PREFIXED {
+            name.starts_with(&self.name)
+        } else {
+            self.name == name || self.name == "*"
+        }
+    }
 }
 
 impl Admin {
