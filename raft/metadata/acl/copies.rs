@@ -25,7 +25,7 @@ use super::{
 };
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
-use crate::metadata::image::{MetadataImage, TopicImage};
+use crate::metadata::image::{MetadataImage, Site, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{MetadataRecord, MirrorDesired, ResourceKind};
 
@@ -229,6 +229,11 @@ impl MetadataImage {
     /// of a stopped topic becomes one for each topic, so that those for the copies can be in force
     /// alone. If these were too many, it stays whole.
     pub fn with_denials_divided(&self, mirror: &str, source_acls: Vec<Acl>) -> Vec<Acl> {
+        // A forwarding mirror also checks requests for topics that only the source has.
+        if self.mirror_policy(mirror).writes == Site::Source {
+            return source_acls;
+        }
+
         let MovedResources { topics: stopped, remaining_topics, .. } =
             self.moved_resources(mirror);
         let all: BTreeSet<&str> = stopped.union(&remaining_topics).copied().collect();
