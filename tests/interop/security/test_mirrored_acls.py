@@ -1,11 +1,26 @@
 """Applications keep their permissions through a failover and a failback, with real logins."""
 
 import contextlib
+import re
 import subprocess
+import uuid
 
 import harness
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import (
+    AclBinding,
+    AclOperation,
+    AclPermissionType,
+    AdminClient,
+    ResourcePatternType,
+    ResourceType,
+)
+from harness.clients import confluent
+from harness.clusters import servers
+from harness.hosts.relay import HoldingRelay
+from harness.security.certificates import Issuer
+from harness.security.secured_kafka import SecuredKafka
 from harness.security.users import PLAIN, User, login
 
 pytestmark = pytest.mark.mirroring
@@ -19,6 +34,7 @@ PERMISSIONS = [
     "--allow-principal User:mirror --operation Describe --group * --cluster",
 ]
 TOPICS = ["orders", "ordeal", "wages"]
+DESCRIBE_ACLS = 29
 START = "mirrors --start --mirror m --topics orders --wait"
 EXPECTED = {"write orders", "write ordeal", "read orders"}
 
@@ -160,6 +176,105 @@ def test_copied_acl_that_the_tool_adds_again_outlasts_its_revocation():
         admin.set("m", "mirror.groups.exclude=a-change-starts-a-sync")
         harness.eventually(lambda: "User:oncall" not in admin.run("acls --list"), 40)
         assert "User:shop" in admin.run("acls --list")
+
+
+def client_login(user):
+    return {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN",
+            "sasl.username": user, "sasl.password": "x"}
+
+
+def sync_until(admin, condition):
+    """Returns the ACLs and denials on the destination, once they meet a condition."""
+    admin.set("m", f"mirror.groups.exclude=sync-{uuid.uuid4()}")
+
+    def listed():
+        text = admin.run("acls --list")
+        return condition(text) and [text]
+    return harness.eventually(listed, 40)[0]
+
+
+@pytest.mark.long
+def test_grant_of_an_admin_client_outlasts_the_revocation_but_kafkas_tool_sends_none():
+    def permission(user):
+        return f"--allow-principal User:{user} --operation Read --topic orders"
+
+    with heliograph(["orders"]) as main, heliograph() as standby:
+        at_source, admin = User(main, "admin"), User(standby, "admin")
+        at_source.run(f"acls --add {permission('shop')} --allow-principal User:oncall")
+        create_mirror(admin, main, "admin", "mirror.acl.include=*")
+        admin.run(START)
+        sync_until(admin, lambda acls: "User:shop" in acls)
+
+        client = AdminClient({"bootstrap.servers": standby.bootstrap, **client_login("admin")})
+        acl = AclBinding(ResourceType.TOPIC, "orders", ResourcePatternType.LITERAL, "User:shop",
+                         "*", AclOperation.READ, AclPermissionType.ALLOW)
+        client.create_acls([acl])[acl].result(20)
+        admin.file.write_text(admin.file.read_text() + "sasl.mechanism=PLAIN\n")
+        assert "already exists" in harness.tool(
+            "AclCommand", "--bootstrap-server", standby.bootstrap, "--command-config", admin.file,
+            "--add", *permission("oncall").split())
+
+        at_source.run("acls --remove --force --topic orders")
+        assert "User:shop" in sync_until(admin, lambda acls: "User:oncall" not in acls)
+
+
+@pytest.mark.long
+def test_revocation_spares_what_has_moved_and_nothing_else():
+    def commit(cluster, group, topic):
+        client = confluent.consumer(cluster, group, **client_login("shop"))
+        with contextlib.closing(client):
+            (result,) = client.commit(offsets=[TopicPartition(topic, 0, 0)], asynchronous=False)
+        return not result.error
+
+    groups = {"excluded": "orders", "with-topic": "wages", "staying": "orders"}
+    with heliograph(["orders", "wages"]) as main, heliograph() as standby:
+        at_source, admin = User(main, "admin"), User(standby, "admin")
+        allow = "--allow-principal User:shop --operation Read"
+        revoked = f"{allow} --topic * " + " ".join(f"--group {group}" for group in groups)
+        at_source.run(f"acls --add {revoked}")
+        assert all(commit(main, group, topic) for group, topic in groups.items())
+        create_mirror(admin, main, "admin", "mirror.acl.include=*")
+        admin.run(START.replace("orders", "orders,wages"))
+        harness.eventually(lambda: set(groups) <= set(admin.run("consumer-groups --list").split()))
+
+        admin.run("mirrors --stop --mirror m --topics wages --wait")
+        admin.set("m", "mirror.groups.exclude=excluded")
+        for group in "excluded", "with-topic":
+            harness.eventually(lambda group=group: commit(standby, group, groups[group]))
+        at_source.run(f"acls --remove --force {revoked}")
+        at_source.run("acls --add --deny-principal User:shop --operation Read --group excluded")
+
+        acls = sync_until(admin, lambda acls: "name=staying" not in acls)
+        assert set(re.findall("name=([^,]+)", acls)) == {"excluded", "with-topic", "wages"}
+        assert "DENY" not in acls and commit(standby, "with-topic", "wages")
+        harness.eventually(
+            lambda: "GROUP excluded" not in admin.run("mirrors --describe --mirror m --verbose"))
+
+
+@pytest.mark.long
+def test_copy_keeps_a_denial_that_is_deleted_with_its_topic_during_a_sync(tmp_path):
+    with HoldingRelay() as relay, heliograph() as standby, \
+            SecuredKafka(Issuer(tmp_path, "ca"), far=relay.address) as kafka:
+        relay.target = kafka.secured["FAR"]
+        for user, topic in ("shop", "orders"), ("oncall", "wages"):
+            harness.create_topic(kafka, topic, 1)
+            kafka.set_permissions(user, [(AclOperation.READ, ResourceType.TOPIC)],
+                                  AclPermissionType.DENY, topic)
+        admin = User(standby, "admin")
+        admin.create("m", [f"bootstrap.servers={relay.address}"])
+        admin.run(START.replace("orders", "orders,wages"))
+        assert "User:oncall" in admin.run("acls --list")
+
+        def clean_up():
+            client = harness.admin(kafka.bootstrap)
+            client.delete_topics(["orders"])["orders"].result(20)
+            harness.eventually(lambda: "orders" not in client.list_topics(timeout=20).topics)
+            tool = ["kafka-acls", "--bootstrap-server", kafka.bootstrap]
+            servers.run(*tool, "--remove", "--force", "--topic", "orders", "--topic", "wages")
+            harness.eventually(lambda: "DENY" not in servers.run(*tool, "--list").stdout)
+        relay.run_before(DESCRIBE_ACLS, 1, clean_up)
+
+        assert "User:shop" in sync_until(admin, lambda acls: "User:oncall" not in acls)
 
 
 @pytest.mark.long
