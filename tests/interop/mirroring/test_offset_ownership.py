@@ -430,7 +430,6 @@ def test_group_moves_for_good_by_its_exclusion_or_its_deletion_at_the_source(mir
 
 
 def test_group_moves_before_its_topic_and_returns_with_its_progress(mirror, source, tmp_path):
-    """The steps of migrate-in-stages.md."""
     confluent.commit(source, mirror.name, mirror.name, [30])
     assert mirror.move("--stop", "--drain", "--quiet-period", "1s").returncode == 0
     assert "have moved to the destination" in mirror.notes()
