@@ -36,6 +36,8 @@ pub(super) struct Located {
     pub(super) offsets: BTreeMap<(TopicIdPartition, i64), LocatedOffset>,
     /// The partitions that are copies of the source's.
     pub(super) copies: BTreeMap<TopicIdPartition, CopyState>,
+    /// Where the logs begin that have failed or are paused, and are not known to be copies.
+    pub(super) halted_starts: BTreeMap<TopicIdPartition, Offset>,
     /// Why nodes did not respond.
     pub(super) errors: Vec<Error>,
     /// The topics that have records which the source has lost.
@@ -147,6 +149,8 @@ async fn call_leaders(
                     let is_mirroring = found.is_mirroring;
                     let last_stable = Offset(found.last_stable_offset);
                     located.copies.insert(id, CopyState { is_mirroring, last_stable });
+                } else if found.log_start_offset >= 0 {
+                    located.halted_starts.insert(id, Offset(found.log_start_offset));
                 }
                 let offsets = partition.offsets.into_iter().zip(found.offsets);
                 located.offsets.extend(offsets.map(|(offset, found)| ((id, offset), found)));

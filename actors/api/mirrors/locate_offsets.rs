@@ -1,6 +1,8 @@
 //! LocateOffsets (key 1006, version 0), which only brokers send: translates offsets of a mirror's
 //! source to positions in the logs led here. It commits nothing, but may raise copy limits.
 
+use std::sync::Arc;
+
 use futures_util::future::join_all;
 use mirror::MirroringState;
 use mirror::problem::Problem;
@@ -12,6 +14,7 @@ use protocol::messages::{LocateOffsetsRequest, LocateOffsetsResponse};
 use storage::{ReadView, ServingRole};
 
 use super::copies;
+use super::describe::leader_report;
 use crate::request::broker::Broker;
 
 /// Handles a LocateOffsets request. Partitions that are not led here, or not known to be copies of
@@ -42,8 +45,21 @@ async fn refusal(broker: &Broker, id: TopicIdPartition) -> LocatedPartition {
         error_code: ErrorCode::NotLeaderOrFollower.code(),
         has_lost_records: reason.is_some_and(Problem::is_loss_of_records),
         may_have_lost_records: diverged.is_some_and(|row| row.attempt >= 0),
+        log_start_offset: start_if_halted(broker, id).await.map_or(-1, |start| start.0),
         ..LocatedPartition::default()
     }
+}
+
+/// The log start of a partition that may stay as it is until it is stopped.
+async fn start_if_halted(broker: &Broker, id: TopicIdPartition) -> Option<Offset> {
+    let report = leader_report(&broker.partitions.get(&id)?).await?;
+    let is_halted = matches!(report.state, MirroringState::Failed | MirroringState::Paused);
+    leader_view(broker, id).filter(|_| is_halted).map(|view| view.log_start())
+}
+
+fn leader_view(broker: &Broker, id: TopicIdPartition) -> Option<Arc<ReadView>> {
+    let view = broker.partitions.get(&id)?.shared().view();
+    view.filter(|view| view.serving().role == ServingRole::Leader)
 }
 
 async fn locate_in_partition(
@@ -53,8 +69,7 @@ async fn locate_in_partition(
 ) -> Option<LocatedPartition> {
     let report = copies::report_if_following_or_paused(broker, id).await?;
     let partition = broker.partitions.get(&id)?;
-    let view =
-        partition.shared().view().filter(|view| view.serving().role == ServingRole::Leader)?;
+    let view = leader_view(broker, id)?;
     let is_mirroring = report.state == MirroringState::Mirroring;
     if is_mirroring {
         partition.shared().copy_limit.raise(Offset(requested.copy_limit));

@@ -22,7 +22,7 @@ use super::{expiry, metadata, owners};
 use crate::coordinators::locate::group_partition;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::guard::OffsetGuard;
-use crate::mirrors::locate::locate_offsets;
+use crate::mirrors::locate::{Located, START, locate_offsets};
 
 /// Offsets that are compared and committed at a time. Each takes about 1 KiB meanwhile, and a
 /// group takes as much as a few of them.
@@ -108,10 +108,11 @@ async fn commit_batch(
     for (id, commit) in due.values().flatten() {
         wanted.entry(*id).or_default().push(commit.offset);
     }
-    let located = locate_offsets(context, wanted).await;
-    committed.errors.extend(located.errors);
+    let mut located = locate_offsets(context, wanted).await;
+    committed.errors.append(&mut located.errors);
 
     let mut ready = due.clone();
+    place_in_halted_logs(&mut ready, known, &mut located, committed);
     remove_moved_metadata(&mut ready, &located.offsets);
     Box::pin(metadata::set_ends(context, &mut ready, release, committed)).await;
     Box::pin(guard.before_write(&mut ready, known)).await;
@@ -136,6 +137,29 @@ async fn commit_batch(
     let failed: BTreeSet<String> = failed.into_iter().cloned().collect();
     ready.retain(|group, _| !failed.contains(group));
     record_results(context, groups, known, &due, &ready, committed);
+}
+
+/// The source's offsets mean nothing in a halted log that is not known to be a copy. A group keeps
+/// the offset that it has there. One without any gets the log start, since a stop would otherwise
+/// leave it to `auto.offset.reset`.
+fn place_in_halted_logs(
+    ready: &mut GroupOffsets,
+    known: &LocalOffsets,
+    located: &mut Located,
+    committed: &mut Committed,
+) {
+    for (group, offsets) in ready {
+        offsets.retain(|id, commit| {
+            let Some(start) = located.halted_starts.get(id) else { return true };
+            let at_start = LocatedOffset { offset: start.0, leader_epoch: -1 };
+            located.offsets.insert((*id, START), at_start);
+            committed.incomplete.insert(*id);
+
+            commit.offset = START;
+            commit.metadata.clear();
+            !known[group].contains_key(id)
+        });
+    }
 }
 
 /// Undoes what a group of the source has committed here, in the partitions in which it has no

@@ -44,7 +44,7 @@ pub(super) fn topics_with_offsets<'a>(
     let topics = image.mirror_topics(mirror).filter(|topic| {
         is_paused(topic, mirror)
             && topic.policy.may_follow_source
-            && image.mirrors.loss(topic.id).is_none()
+            && !image.is_gone_at_source(topic.id)
             && !offset_topics.matches(&topic.name)
     });
     topics.map(AsRef::as_ref).collect()

@@ -441,7 +441,8 @@ impl Located {
 
     fn log_starts(&self) -> BTreeMap<TopicIdPartition, Offset> {
         let starts = self.offsets.iter().filter(|((_, offset), _)| *offset == locate::START);
-        starts.map(|((id, _), start)| (*id, Offset(start.offset))).collect()
+        let starts = starts.map(|((id, _), start)| (*id, Offset(start.offset)));
+        starts.chain(self.halted_starts.clone()).collect()
     }
 }
 
