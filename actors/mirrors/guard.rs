@@ -101,7 +101,7 @@ pub(super) struct OffsetGuard<'a> {
     /// `None` unless clients can change the source's offsets through this cluster.
     versions: Option<LocalVersions>,
     /// The paused partitions whose logs the source has confirmed since the read.
-    complete_pauses: BTreeSet<TopicIdPartition>,
+    intact_pauses: BTreeSet<TopicIdPartition>,
 }
 
 impl<'a> OffsetGuard<'a> {
@@ -111,12 +111,7 @@ impl<'a> OffsetGuard<'a> {
         image: &'a MetadataImage,
     ) -> OffsetGuard<'a> {
         let versions = LocalVersions::query(context, image).await;
-        OffsetGuard {
-            context,
-            image_before_read: image,
-            versions,
-            complete_pauses: BTreeSet::new(),
-        }
+        OffsetGuard { context, image_before_read: image, versions, intact_pauses: BTreeSet::new() }
     }
 
     /// Marks the source's offsets with that state, which their coordinators here check too.
@@ -126,9 +121,9 @@ impl<'a> OffsetGuard<'a> {
         }
     }
 
-    /// Notes the paused partitions that a round has found complete, if there was a round.
-    pub(super) fn after_round(&mut self, complete_pauses: Option<BTreeSet<TopicIdPartition>>) {
-        self.complete_pauses = complete_pauses.unwrap_or_default();
+    /// Notes the paused partitions that a round has found intact, if there was a round.
+    pub(super) fn after_round(&mut self, intact_pauses: Option<BTreeSet<TopicIdPartition>>) {
+        self.intact_pauses = intact_pauses.unwrap_or_default();
     }
 
     /// Leaves out the offsets that were committed through this cluster after they were read.
@@ -217,7 +212,7 @@ impl<'a> OffsetGuard<'a> {
     fn is_compared(&self, image: &MetadataImage, id: &TopicIdPartition) -> bool {
         image.topics.by_id(id.topic_id).is_some_and(|topic| {
             topic.is_active_in(self.context.mirror())
-                || (topic.policy.may_follow_source && self.complete_pauses.contains(id))
+                || (topic.policy.may_follow_source && self.intact_pauses.contains(id))
         })
     }
 

@@ -92,7 +92,7 @@ async fn copy(
     Box::pin(group_settings::update_share_readers(context, &source)).await;
 
     let release = rounds::release(context, image, &config, &source, began_at, purpose).await?;
-    guard.after_round(release.as_ref().map(|release| release.complete_pauses.clone()));
+    guard.after_round(release.as_ref().map(|release| release.intact_pauses.clone()));
     let as_of = release.as_ref().map_or(Some(began_at), Release::offsets_read_at);
     let mut committed =
         commit(context, &guard, &source.offsets, &source.shares, release.as_ref()).await;

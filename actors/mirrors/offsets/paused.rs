@@ -1,5 +1,6 @@
 //! The part that paused topics take in a copy of offsets. One that has all of its source's records
-//! holds nothing back, and its own groups get their offsets too.
+//! holds nothing back, and its own groups get their offsets too. One that lacks records still
+//! follows a reset of a group, unless the source may have lost data.
 //!
 //! No fetcher compares a paused log with the source's. The source may have lost records and
 //! written others since, so equal ends are not enough: it must also have the copy's last epoch.
@@ -15,6 +16,7 @@ use protocol::messages::locate_offsets_response::LocatedOffset;
 use protocol::queries::EpochQuery;
 use raft::{MetadataImage, TopicImage};
 
+use super::round_state::ComparedPauses;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::locate::ends::END;
 use crate::mirrors::locate::locate_offsets;
@@ -61,39 +63,40 @@ pub(super) fn partitions(mirror: &str, topics: &[&TopicImage]) -> BTreeSet<Topic
     paused.flat_map(|topic| topic.partitions_by_id().map(|(id, _)| id)).collect()
 }
 
-/// Those of the `paused` partitions that are known to have all of the source's records below their
-/// watermarks, and no open transaction there.
-pub(super) async fn complete(
+/// Compares the `paused` partitions with the source.
+pub(super) async fn compare(
     context: &MirrorContext,
     scan: &MetadataScan,
     paused: BTreeSet<TopicIdPartition>,
     watermarks: &Watermarks,
-) -> BTreeSet<TopicIdPartition> {
+) -> ComparedPauses {
     if paused.is_empty() {
-        return paused;
+        return ComparedPauses::default();
     }
     let located =
         locate_offsets(context, paused.iter().map(|id| (*id, vec![END])).collect()).await;
     let image = context.host.image();
 
+    let mut complete = BTreeSet::new();
     let candidates = paused.iter().filter_map(|id| {
         let name = image.topics.name_of(id.topic_id)?.clone();
         let watermark = watermarks.0.get(&(name.clone(), id.partition))?;
-        if *watermark != Watermark::At(located.copies.get(id)?.last_stable) {
-            return None;
+        let Watermark::At(watermark) = *watermark else { return None };
+        if watermark == located.copies.get(id)?.last_stable {
+            complete.insert(*id);
         }
         let partition = SourcePartition::new(name, id.topic_id, id.partition);
         let leader = scan.leader(&partition).ok()?.broker?;
         let end = located.offsets.get(&(*id, END))?.clone();
-        Some((leader, PausedCopy { partition, end }))
+        (end.offset <= watermark.0).then_some((leader, PausedCopy { partition, end }))
     });
 
-    let mut complete = BTreeSet::new();
+    let mut intact = BTreeSet::new();
     let mut by_leader: BTreeMap<i32, Vec<PausedCopy>> = BTreeMap::new();
     for (leader, copy) in candidates {
         // An empty log has no epoch, and no record that could differ.
         if copy.end.leader_epoch < 0 {
-            complete.insert(copy.partition.id());
+            intact.insert(copy.partition.id());
         } else {
             by_leader.entry(leader).or_default().push(copy);
         }
@@ -103,8 +106,8 @@ pub(super) async fn complete(
     for (leader, copies) in &by_leader {
         queries.push(with_same_history(context, *leader, copies));
     }
-    complete.extend(join_all(queries).await.into_iter().flatten());
-    complete
+    intact.extend(join_all(queries).await.into_iter().flatten());
+    ComparedPauses { complete: &complete & &intact, intact }
 }
 
 /// The copies whose last epoch reaches at least as far at the source's `leader`.

@@ -35,6 +35,15 @@ impl Rounds {
     }
 }
 
+/// What a round has found out about the paused partitions.
+#[derive(Debug, Clone, Default)]
+pub(in crate::mirrors) struct ComparedPauses {
+    /// Those whose records the source has not lost.
+    pub intact: BTreeSet<TopicIdPartition>,
+    /// The intact ones that have reached their watermarks, and have no open transaction.
+    pub complete: BTreeSet<TopicIdPartition>,
+}
+
 /// The offsets of the source's groups, and the watermarks that the mirror's logs must reach first.
 #[derive(Debug, Clone)]
 pub(in crate::mirrors) struct OffsetRound {
@@ -46,8 +55,7 @@ pub(in crate::mirrors) struct OffsetRound {
     /// The ends of the partitions of `mirror.offset.topics`.
     pub offset_topic_ends: Watermarks,
     pub watermarks: Watermarks,
-    /// The paused partitions that had reached their watermarks.
-    pub complete_pauses: BTreeSet<TopicIdPartition>,
+    pub pauses: ComparedPauses,
     /// The number of the last truncation of each partition here, before the offsets were read.
     pub truncations: BTreeMap<TopicIdPartition, i32>,
     pub repeatable_until: Instant,
@@ -92,7 +100,7 @@ mod tests {
                 is_complete: true,
                 offset_topic_ends: Watermarks::default(),
                 watermarks: Watermarks::default(),
-                complete_pauses: BTreeSet::new(),
+                pauses: ComparedPauses::default(),
                 truncations: BTreeMap::new(),
                 repeatable_until: Instant::now(),
                 is_repeat,

@@ -26,7 +26,7 @@ use raft::{Listing, MetadataImage, TopicImage};
 use tokio::time::{Instant, sleep};
 
 use super::paused;
-use super::round_state::OffsetRound;
+use super::round_state::{ComparedPauses, OffsetRound};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::Error;
 use crate::mirrors::locate::ends::query_ends;
@@ -58,8 +58,8 @@ pub struct Release {
     pub pending_since: Option<TimestampMs>,
     /// The watermarks of the pending round below which a transaction is open.
     pub in_transaction: Watermarks,
-    /// The paused partitions that the newest round has found to be complete copies.
-    pub complete_pauses: BTreeSet<TopicIdPartition>,
+    /// The paused partitions that the newest round has found intact at the source.
+    pub intact_pauses: BTreeSet<TopicIdPartition>,
     /// The log start offset of each of the mirror's partitions on this cluster.
     pub log_starts: BTreeMap<TopicIdPartition, Offset>,
 }
@@ -188,7 +188,7 @@ async fn advance(
         last_released.lock().take().filter(|_| matches!(purpose, OffsetSyncReason::Periodic));
     let newest =
         OffsetRound::read(context, image_before_read, config, groups, began_at, last).await?;
-    let complete = newest.complete_pauses.clone();
+    let ComparedPauses { intact, complete } = newest.pauses.clone();
     let CopyStatus { copies, mut holdup } =
         await_copies(context, &newest.watermarks, &complete, purpose).await;
     let image = context.host.image();
@@ -235,7 +235,7 @@ async fn advance(
         holdup,
         pending_since,
         in_transaction,
-        complete_pauses: complete,
+        intact_pauses: intact,
         log_starts: copies.log_starts(),
     })
 }
@@ -299,7 +299,7 @@ impl OffsetRound {
         if let Some(last) = last_released
             && last.offsets == groups.offsets
             && last.offset_topic_ends == offset_topic_ends
-            && last.complete_pauses == pauses
+            && last.pauses.complete == pauses
             && Instant::now() < last.repeatable_until
             && !last.was_truncated(&image)
         {
@@ -319,8 +319,7 @@ impl OffsetRound {
         let mut watermarks = query_ends(context, &scan, &with_output).await;
         let absent = absent_partitions(&scan.listing(), &image, context.mirror(), is_output);
         watermarks.0.extend(absent.into_iter().map(|partition| (partition, Watermark::Unknown)));
-        let complete_pauses =
-            Box::pin(paused::complete(context, &scan, pauses, &watermarks)).await;
+        let pauses = Box::pin(paused::compare(context, &scan, pauses, &watermarks)).await;
 
         let partitions = with_offsets.iter().chain(&with_output).flat_map(|topic| {
             topic.partitions_by_id().map(|(id, partition)| {
@@ -335,7 +334,7 @@ impl OffsetRound {
             is_complete,
             offset_topic_ends,
             watermarks,
-            complete_pauses,
+            pauses,
             truncations: partitions.collect(),
             repeatable_until: Instant::now() + (REPEAT_PER_PARTITION * count).min(REPEAT_MAX),
             is_repeat: false,

@@ -313,6 +313,14 @@ def test_earlier_local_commit_does_not_bypass_the_wait_for_records(source, copy,
 
 
 @pytest.mark.long
+def test_reset_reaches_a_paused_topic_that_lacks_records(mirror, source):
+    mirror.advance(90)
+    mirror.pause()
+    mirror.write(source, mirror.name)
+    mirror.advance(20)
+
+
+@pytest.mark.long
 def test_reverse_mirror_keeps_the_old_offsets_while_new_ones_wait(primary, copy, unique):
     mirror = Mirror(primary, copy, unique("reversed"))
     name, output = mirror.name, f"{mirror.name}-output"
