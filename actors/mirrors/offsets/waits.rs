@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use client::admin::Admin;
+use client::admin::configs::SettingsResource;
 use mirror::MirroringState;
 use mirror::problem::Problem;
+use mirror::watermarks::transaction_wait::may_be_running;
 use mirror::watermarks::{Watermark, Watermarks, awaits_only_transactions, has_cause};
 use protocol::api::ApiKey;
 use protocol::ids::{TimestampMs, TopicPartition};
@@ -20,6 +22,8 @@ const WAIT_REPORTED_MS: i64 = 5_000;
 
 /// The time for all queries about the source's transactions. The next copy waits for them.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+
+const TIMEOUT_MAX_KEY: &str = "transaction.max.timeout.ms";
 
 /// The holdup of a copy of offsets that began at `now`, if it is worth a report.
 pub(super) async fn reported_holdup(
@@ -36,7 +40,7 @@ pub(super) async fn reported_holdup(
         && has_cause(&holdup, &Problem::AwaitedInTransaction)
         && !release.in_transaction.0.is_empty()
     {
-        check_transactions(context, &release.in_transaction, now).await;
+        check_transactions(context, release, now).await;
     }
     let is_confirmed = context.shared.syncs.rounds.transaction_wait.lock().is_confirmed(now);
     if is_confirmed && let Problem::OffsetsWait { cause, .. } = &mut holdup {
@@ -56,27 +60,32 @@ pub(super) async fn reported_holdup(
     (is_long || is_for_pause).then_some(holdup)
 }
 
-/// Asks the source about the transactions below these watermarks, unless it was asked recently.
-async fn check_transactions(context: &MirrorContext, watermarks: &Watermarks, now: TimestampMs) {
+/// Asks the source about the transactions that hold a round back, unless it was asked recently.
+async fn check_transactions(context: &MirrorContext, release: &Release, now: TimestampMs) {
     let wait = &context.shared.syncs.rounds.transaction_wait;
     let is_due = wait.lock().is_check_due(now);
     if is_due {
-        let check = Box::pin(are_running(context, watermarks));
+        let waited_ms = release.pending_since.map_or(0, |since| now.0 - since.0);
+        let check = Box::pin(are_running(context, &release.in_transaction, waited_ms));
         let result = tokio::time::timeout(CHECK_TIMEOUT, check).await;
         tracing::debug!(mirror = context.mirror(), ?result, "checked the source's transactions");
         wait.lock().record_check(matches!(result, Ok(Ok(true))), now);
     }
 }
 
-/// Whether the source's coordinators know all transactions that are open below these watermarks.
-/// A source that does not show them confirms nothing.
-async fn are_running(context: &MirrorContext, watermarks: &Watermarks) -> client::Result<bool> {
-    let versions = context.client.versions(CHECK_TIMEOUT).await;
-    if !versions.is_ok_and(|versions| versions.pick(ApiKey::ListTransactions).is_some()) {
-        return Ok(false);
+/// Whether the source's coordinators know all transactions that are open below these watermarks,
+/// which were read `waited_ms` ago. Those that the source does not show are judged by that time.
+async fn are_running(
+    context: &MirrorContext,
+    watermarks: &Watermarks,
+    waited_ms: i64,
+) -> client::Result<bool> {
+    let Ok(versions) = context.client.versions(CHECK_TIMEOUT).await else { return Ok(false) };
+    let admin = Admin::new(context.client.clone(), CHECK_TIMEOUT);
+    if versions.pick(ApiKey::ListTransactions).is_none() {
+        return Ok(may_be_running(waited_ms, timeout_max_ms(&admin).await));
     }
 
-    let admin = Admin::new(context.client.clone(), CHECK_TIMEOUT);
     let ids: Vec<_> = watermarks
         .0
         .keys()
@@ -94,12 +103,28 @@ async fn are_running(context: &MirrorContext, watermarks: &Watermarks) -> client
     }
 
     let hanging = admin.hanging_transactions(&open).await?;
+    if hanging.is_incomplete
+        && hanging.found.is_empty()
+        && may_be_running(waited_ms, timeout_max_ms(&admin).await)
+    {
+        return Ok(true);
+    }
+
     let unknown = if hanging.is_incomplete { open } else { hanging.found };
     if unknown.is_empty() {
         return Ok(true);
     }
     let copied = topics_confirmed_upstream(context).await;
     Ok(unknown.iter().all(|transaction| copied.contains(transaction.partition.topic.as_str())))
+}
+
+/// The longest timeout that the source allows a transaction, if the mirror's user may see it.
+async fn timeout_max_ms(admin: &Admin) -> Option<i64> {
+    let broker = admin.client().view().brokers.into_keys().next()?;
+    let resource = SettingsResource::broker(broker);
+    let admin = admin.with_timeout(CHECK_TIMEOUT / 2);
+    let settings = Box::pin(admin.settings(&resource, &[TIMEOUT_MAX_KEY])).await.ok()?;
+    settings.get(TIMEOUT_MAX_KEY)?.parse().ok()
 }
 
 /// In a chain, the coordinators are on the cluster that the source itself copies. Returns the

@@ -1,9 +1,7 @@
 //! A failback asks about what clients would notice, and about nothing else.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use actors::runtime::clock::Clock;
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use protocol::messages::DeleteGroupsRequest;
@@ -13,7 +11,7 @@ use tokio::time::sleep;
 use super::remedies::desk::{self, Desk, Setup, values, write};
 use crate::harness::mirroring::clients::GROUP;
 use crate::harness::mirroring::operator::TOPIC_RESOURCE;
-use crate::harness::mirroring::site::{Site, TOPIC, retry};
+use crate::harness::mirroring::site::{TOPIC, retry};
 
 const FAILBACK: &str = "failback --quiet-period 1s";
 
@@ -36,14 +34,6 @@ async fn open_subjects(desk: &Desk, options: &str) -> serde_json::Value {
 async fn retention_on_kafka(desk: &Desk) -> String {
     let settings = desk.tool.source().topic_settings(&[TOPIC.to_owned()]).await.unwrap();
     settings[TOPIC]["retention.ms"].value.clone().unwrap()
-}
-
-fn move_clock(site: &Site, millis: i64) {
-    for broker in site.brokers() {
-        if let Clock::Simulated { wall_offset_ms, .. } = &broker.host.clock {
-            wall_offset_ms.fetch_add(millis, Ordering::Relaxed);
-        }
-    }
 }
 
 #[test]
@@ -116,7 +106,7 @@ fn work_on_both_clusters_is_found_with_any_clock_and_an_earlier_commit_is_not() 
             let standby = &desk.pair.standby;
             let id = TopicPartition::new(TOPIC, 0);
             kafka.write(&id, BatchBuilder::new(), &[101, 102]).await.unwrap();
-            move_clock(kafka, lead_ms);
+            kafka.move_clock(lead_ms);
             desk.create("").await;
             standby.cluster.to_source.cut();
             if !is_after_failover {

@@ -2,6 +2,7 @@
 //!
 //! A coordinator aborts a transaction at its timeout. So one that the source's coordinator still
 //! knows is within its timeout, and no clocks have to be compared. All times are this cluster's.
+//! If the source does not show its transactions, the longest timeout that it allows bounds a wait.
 
 use protocol::ids::TimestampMs;
 
@@ -11,6 +12,16 @@ const CHECK_INTERVAL_MS: i64 = 10_000;
 /// How long a confirmation counts. It outlasts a failed check, and the transaction itself: the
 /// next round waits a moment like any other, and is not to blame for the age of the offsets.
 const CONFIRMATION_MS: i64 = 60_000;
+
+/// Kafka's default of `transaction.max.timeout.ms`.
+const DEFAULT_TIMEOUT_MAX_MS: i64 = 15 * 60_000;
+
+/// Whether a transaction that has held offsets back for `waited_ms` can be within its timeout.
+/// `timeout_max_ms` is the source's `transaction.max.timeout.ms`, if that is known.
+#[must_use]
+pub fn may_be_running(waited_ms: i64, timeout_max_ms: Option<i64>) -> bool {
+    waited_ms <= timeout_max_ms.unwrap_or(DEFAULT_TIMEOUT_MAX_MS)
+}
 
 /// What the source has said about the transactions that hold offsets back.
 #[derive(Clone, Copy, Debug, Default)]
@@ -25,7 +36,7 @@ impl TransactionWait {
         !is_within(self.checked_at, CHECK_INTERVAL_MS, now)
     }
 
-    /// `are_running`: the source's coordinators know all of the transactions.
+    /// `are_running`: all of the transactions count as within their timeouts.
     pub fn record_check(&mut self, are_running: bool, now: TimestampMs) {
         self.checked_at = Some(now);
         if are_running {

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actors::request::broker::Broker;
+use actors::runtime::clock::Clock;
 use bytes::Bytes;
 use net::{Client, ClientOptions};
 use protocol::api::RequestBody;
@@ -52,6 +54,15 @@ impl Site {
     /// The running nodes.
     pub fn brokers(&self) -> Vec<Arc<Broker>> {
         self.cluster.running.lock().unwrap().values().cloned().collect()
+    }
+
+    /// Moves the wall clocks of the running nodes.
+    pub fn move_clock(&self, millis: i64) {
+        for broker in self.brokers() {
+            if let Clock::Simulated { wall_offset_ms, .. } = &broker.host.clock {
+                wall_offset_ms.fetch_add(millis, Ordering::Relaxed);
+            }
+        }
     }
 
     /// Sleeps for a random time.

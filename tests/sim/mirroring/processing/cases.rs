@@ -1,9 +1,11 @@
 //! Single rules for offsets that wait for their records.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::problem::{List, Problem};
 use mirror::watermarks::has_cause;
+use protocol::api::{ApiKey, Request, Response};
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use protocol::messages::check_mirror_source_request::SourceCheck;
@@ -12,6 +14,7 @@ use tokio::time::sleep;
 
 use super::application::{POSITIONS, visible_values};
 use super::{INVOICES, Offsets, Processing};
+use crate::harness::faults::proxy::{Proxy, RequestFaults, Rewriter};
 use crate::harness::mirroring::operator::MIRROR;
 use crate::harness::mirroring::pair;
 use crate::harness::mirroring::site::{TOPIC, retry};
@@ -33,6 +36,15 @@ impl Processing<'_> {
             (found == Some(offset)).then_some(()).ok_or(format!("{found:?}"))
         })
         .await;
+    }
+
+    /// Checks that the mirror reports offsets that wait for this cause.
+    async fn expect_wait(&self, cause: &Problem) {
+        let response = self.describe().await.unwrap();
+        let syncs = response.mirrors[0].syncs.iter();
+        let results: Vec<_> =
+            syncs.filter_map(|sync| sync.last_error.as_ref()).map(Problem::decode).collect();
+        assert!(results.iter().any(|result| has_cause(result, cause)), "{results:?}");
     }
 
     /// Requests the last copy of a drain of these topics, and returns what it still waits for.
@@ -160,18 +172,46 @@ fn open_transaction_is_excused_only_if_the_source_shows_it_as_running() {
             }
             sleep(2 * A_WHILE).await;
 
-            let response = processing.describe().await.unwrap();
-            let syncs = response.mirrors[0].syncs.iter();
-            let results: Vec<_> =
-                syncs.filter_map(|sync| sync.last_error.as_ref()).map(Problem::decode).collect();
             let expected = if is_running {
                 Problem::AwaitedInRunningTransaction
             } else {
                 Problem::AwaitedInTransaction
             };
-            assert!(results.iter().any(|result| has_cause(result, &expected)), "{results:?}");
+            processing.expect_wait(&expected).await;
         });
     }
+}
+
+/// Apache Kafka before 3.0 cannot list its transactions.
+struct OldKafka;
+
+impl Rewriter for OldKafka {
+    fn on_response(&self, _: &Request, response: &mut Response) -> Duration {
+        if let Response::ApiVersions(body) = response {
+            body.api_keys.retain(|api| api.api_key != ApiKey::ListTransactions as i16);
+        }
+        Duration::ZERO
+    }
+}
+
+#[test]
+fn transaction_on_an_old_kafka_is_excused_for_the_longest_timeout() {
+    run(Offsets::AfterRecords, async |processing| {
+        let standby = &processing.pair.standby.cluster;
+        let faults = RequestFaults::new(processing.pair.random.clone(), &standby.trace);
+        let faults = Some(Arc::new(faults.with_rewriter(Arc::new(OldKafka))));
+        standby.to_source.pass_through(Proxy { poses_as_kafka: true, faults });
+        standby.to_source.close_connections();
+
+        processing.process(&TopicPartition::new(INVOICES, 1)).await;
+        processing.pair.source.commit(0, 1).await;
+        sleep(3 * A_WHILE).await;
+        for expected in [Problem::AwaitedInRunningTransaction, Problem::AwaitedInTransaction] {
+            processing.pair.standby.move_clock(10 * 60_000);
+            sleep(A_WHILE).await;
+            processing.expect_wait(&expected).await;
+        }
+    });
 }
 
 #[test]
