@@ -217,7 +217,9 @@ impl<'a> Backfill<'a> {
         let (mut groups, refusal) = Box::pin(self.choose_offsets(PendingOffsets::Ignore)).await?;
         refusals.extend(refusal);
         let lowering = lost_offsets::preview(&self.context, &self.partitions, &groups);
-        refusals.extend(Box::pin(lowering).await?);
+        let mut against_lowering = Box::pin(lowering).await?;
+        against_lowering.retain(|blocker| !refusals.contains(blocker));
+        refusals.extend(against_lowering);
         if refusals.is_empty() {
             Box::pin(moves::preview_moves(&self.context, &self.partitions, &mut groups)).await?;
         }
@@ -321,7 +323,7 @@ impl<'a> Backfill<'a> {
         let lacks_filler_permission = topics::of(&self.partitions)
             .any(|topic| topic.fillers == Fillers::Never(Shift::NoPermission));
         let mut warnings = self.context.warnings.borrow().clone();
-        warnings.notes.extend(self.groups_beyond_end.warnings(&self.groups));
+        warnings.notes.extend(self.groups_beyond_end.warning());
         BackfillReport {
             refusals: Vec::new(),
             lacks_filler_permission,

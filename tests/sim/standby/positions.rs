@@ -360,7 +360,7 @@ fn offset_beyond_kafkas_end_is_lowered_before_other_records_take_its_place() {
 }
 
 #[test]
-fn offset_that_kafka_refuses_to_lower_is_named_before_the_copy() {
+fn no_record_is_copied_while_kafka_refuses_to_lower_an_offset() {
     run(async |trip| {
         trip.fail_over().await;
         trip.standby.write(100..110).await;
@@ -374,9 +374,10 @@ fn offset_that_kafka_refuses_to_lower_is_named_before_the_copy() {
             }
             trip.kafka.add_dead_member("g").await;
         };
-        let (copied, ()) = tokio::join!(trip.run("failback --until copied"), late_member);
-        assert!(trip.laptop.has_shown("refuses to lower their offsets: g."));
-        assert_eq!(named_by(&copied, "groups-beyond-end"), json!(["g"]));
+        let command = format!("failback --until copied --timeout 10s --yes --on {STANDBY}");
+        let (refused, ()) = tokio::join!(Box::pin(trip.laptop.run(&command)), late_member);
+        assert_eq!(refused["errors"][0]["code"], "consumers-at-source", "{refused}");
+        assert_eq!(trip.kafka.site.records(0).await.len(), 13);
         trip.run("failback").await;
         trip.expect_on_both(&[("g", 102)]).await;
     });

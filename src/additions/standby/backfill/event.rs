@@ -32,8 +32,6 @@ pub enum BackfillEvent<'a> {
     },
     /// The run goes on although some replicas of these partitions lack the staging log.
     ReplicasLeftOut(&'a [TopicPartition]),
-    /// The run goes on although these groups stay beyond the end of a log at the source.
-    OffsetsNotLowered(&'a [String]),
     /// A round of the drain has found these signs that clients are still at work.
     DrainWaiting(&'a [FailbackDetail]),
 }

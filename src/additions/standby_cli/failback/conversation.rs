@@ -133,9 +133,7 @@ impl Operator for Conversation<'_> {
             FailbackEvent::Compared(found) => changes::show(self.dialog, found, self.options),
             FailbackEvent::DifferencesTaken(taken) => changes::show_taken(self.dialog, taken),
             FailbackEvent::AddressChanged(address) => self.show_address(address),
-            FailbackEvent::BackfillProgress(event) => {
-                self.progress.borrow_mut().show(event, self.dialog)
-            }
+            FailbackEvent::BackfillProgress(event) => self.progress.borrow_mut().show(event),
             FailbackEvent::Exported { records } => self.show_export(records),
             FailbackEvent::BacklogGrowing { last_pass, slowed_by_fillers } => {
                 self.dialog.say_all(backlog_lines(last_pass, slowed_by_fillers, self.options));

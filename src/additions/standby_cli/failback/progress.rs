@@ -11,8 +11,6 @@ use tools::layout::fit;
 use tools::progress::{Spinner, StepProgress};
 use tools::terminal_width;
 
-use crate::dialog::Dialog;
-
 /// Interval between lines of progress.
 const LINE_PERIOD: Duration = Duration::from_secs(5);
 /// A pass that takes less time than this shows no progress.
@@ -72,7 +70,7 @@ impl FailbackView {
         self.spinner = None;
     }
 
-    pub fn show(&mut self, event: BackfillEvent<'_>, dialog: &Dialog) {
+    pub fn show(&mut self, event: BackfillEvent<'_>) {
         match event {
             BackfillEvent::Began(step) => self.begin_step(step),
             BackfillEvent::Ended => self.end_step(),
@@ -126,15 +124,6 @@ impl FailbackView {
                  goes on without them, so those partitions will have fewer replicas in sync.",
                 short_list(partitions)
             )),
-            BackfillEvent::OffsetsNotLowered(groups) => {
-                self.hide_spinner();
-                dialog.say(&format!(
-                    "Warning: Kafka has lost records that these groups had read, and refuses to \
-                     lower their offsets: {}. Keep their consumers away from Kafka until the \
-                     failback is complete, or they will skip copied records.",
-                    short_list(groups)
-                ));
-            }
             BackfillEvent::DrainWaiting(activities) => self.show_activities(activities),
         }
     }

@@ -3,8 +3,8 @@
 //! Once the backfill has put other records in front of such an offset, it looks valid, and its
 //! group would skip those records. MovingGroups replaces it, but that is too late if the run is
 //! interrupted, or if another crash of the source loses the commits of that phase. It also leaves
-//! out the groups that have no offset on the standby, so no record is copied until those are
-//! lowered.
+//! out the groups that have no offset on the standby. So no record is copied until all such offsets
+//! are lowered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -36,8 +36,6 @@ const POLL_PAUSE: Duration = Duration::from_secs(1);
 pub struct GroupsBeyondEnd {
     /// The groups that were lowered, each with the offsets that it had before.
     lowered: BTreeMap<String, Commits>,
-    /// The groups for which the source has refused the last attempt.
-    refused: BTreeSet<String>,
 }
 
 /// The offsets of one group that have to be lowered.
@@ -47,56 +45,45 @@ struct Lowering {
     to: Commits,
 }
 
+/// All that has to be lowered, by whether the standby has an offset for the group and partition.
+struct Lowerings {
+    with_copies: Vec<Lowering>,
+    without_copies: Vec<Lowering>,
+    /// Why none may begin.
+    blockers: Vec<Blocker>,
+}
+
 impl GroupsBeyondEnd {
-    /// Moves such groups to the end of the source's log, before any record is appended to it.
+    /// Moves such groups to the end of the source's log, before any record is appended to it. Waits
+    /// for their members to leave.
     pub async fn lower(
         &mut self,
         context: &BackfillContext<'_>,
         partitions: &mut [PartitionPair],
     ) -> Result<()> {
-        let mut groups = find_groups(context, partitions, PendingOffsets::Ignore).await?;
-        groups.retain(|group| !group.is_local());
-        Box::pin(self.lower_without_copies(context, partitions, &groups)).await?;
-        if !partitions.iter().any(has_offsets_to_lower) {
-            return Ok(());
-        }
-
-        let plans = Box::pin(plan_lowering(context, partitions, &groups)).await?;
-        let mut newly_refused = Box::pin(self.commit(context, partitions, &plans)).await?;
-        for plan in plans.iter().filter(|plan| !newly_refused.contains(&plan.group.id)) {
-            self.refused.remove(&plan.group.id);
-        }
-        newly_refused.retain(|id| self.refused.insert(id.clone()));
-        // An interrupted run has no report, and these offsets will look valid to the next run.
-        if !newly_refused.is_empty() {
-            context.events.send(BackfillEvent::OffsetsNotLowered(&newly_refused));
-        }
-        Ok(())
-    }
-
-    /// No later step would correct these offsets, so this waits for the groups' members to leave.
-    async fn lower_without_copies(
-        &mut self,
-        context: &BackfillContext<'_>,
-        partitions: &mut [PartitionPair],
-        ours: &[BackfillGroup],
-    ) -> Result<()> {
         let wait = Wait::new(context.options.timeout, POLL_PAUSE);
         loop {
-            let (mut plans, blockers) =
-                Box::pin(check_without_copies(context, partitions, ours)).await?;
+            let ours = find_groups(context, partitions, PendingOffsets::Ignore).await?;
+            let Lowerings { with_copies, mut without_copies, blockers } =
+                Box::pin(plan(context, partitions, &ours)).await?;
             if !blockers.is_empty() {
                 return Err(Error::Refused(blockers));
             }
-            for Lowering { group, .. } in &mut plans {
+            for Lowering { group, .. } in &mut without_copies {
                 group.reads_other_topics_at_source =
                     Box::pin(reads_other_topics(context, partitions, group)).await?;
             }
-            let groups = Box::pin(self.commit(context, partitions, &plans)).await?;
-            if groups.is_empty() {
+
+            // A group can be in both lists, with different partitions.
+            let mut refused = BTreeSet::new();
+            for plans in [without_copies, with_copies] {
+                refused.extend(Box::pin(self.commit(context, partitions, &plans)).await?);
+            }
+            if refused.is_empty() {
                 return Ok(());
             }
 
+            let groups: Vec<_> = refused.into_iter().collect();
             let activity = FailbackDetail::GroupsActiveAtSource { groups: groups.clone() };
             context.events.send(BackfillEvent::DrainWaiting(&[activity]));
             if !wait.pause().await {
@@ -142,19 +129,10 @@ impl GroupsBeyondEnd {
         Ok(refused)
     }
 
-    /// Names the groups that were lowered, and those that not even MovingGroups could move.
-    pub fn warnings(&self, groups: &[BackfillGroup]) -> Vec<FailbackNote> {
-        let GroupsBeyondEnd { lowered, refused } = self;
-        let is_moved =
-            |id: &str| groups.iter().any(|group| group.id == id && !group.moved.is_empty());
-        let lowered: Vec<_> =
-            lowered.keys().filter(|id| !refused.contains(*id)).cloned().collect();
-        let left: Vec<_> = refused.iter().filter(|id| !is_moved(id)).cloned().collect();
-
-        let lowered =
-            (!lowered.is_empty()).then_some(FailbackNote::GroupsMovedToEnd { groups: lowered });
-        let left = (!left.is_empty()).then_some(FailbackNote::GroupsBeyondEnd { groups: left });
-        lowered.into_iter().chain(left).collect()
+    /// Names the groups that were lowered.
+    pub fn warning(&self) -> Option<FailbackNote> {
+        let groups: Vec<_> = self.lowered.keys().cloned().collect();
+        (!groups.is_empty()).then_some(FailbackNote::GroupsMovedToEnd { groups })
     }
 
     pub(super) fn lowered_from(&self, group: &str) -> Commits {
@@ -163,11 +141,15 @@ impl GroupsBeyondEnd {
 }
 
 /// Finds the standby's groups that are beyond the end of a log.
-async fn plan_lowering(
+async fn plan_with_copies(
     context: &BackfillContext<'_>,
     partitions: &[PartitionPair],
-    groups: &[BackfillGroup],
+    ours: &[BackfillGroup],
 ) -> Result<Vec<Lowering>> {
+    if !partitions.iter().any(has_offsets_to_lower) {
+        return Ok(Vec::new());
+    }
+    let groups: Vec<_> = ours.iter().filter(|group| !group.is_local()).collect();
     let offsets =
         concurrently(groups.iter().map(|group| context.commits_at_source(group))).await?;
     // The ends are read after the offsets, because applications may still run at the source.
@@ -178,7 +160,7 @@ async fn plan_lowering(
     let partitions = partitions.iter().filter(|partition| has_offsets_to_lower(partition));
     let partitions: BTreeMap<_, _> =
         partitions.map(|partition| (&partition.id, partition)).collect();
-    let plans = groups.iter().zip(offsets).map(|(group, mut from)| {
+    let plans = groups.into_iter().zip(offsets).map(|(group, mut from)| {
         let commits = group.commits.keys().filter_map(|id| {
             let partition = partitions.get(id)?;
             let log = *starts.get(id)?..*ends.get(id)?;
@@ -196,14 +178,15 @@ async fn plan_lowering(
 }
 
 /// Names the groups that a run would lower although `ours` has no offset for them, and returns the
-/// reasons why it could not.
+/// reasons why it could not lower some group.
 pub async fn preview(
     context: &BackfillContext<'_>,
     partitions: &[PartitionPair],
     ours: &[BackfillGroup],
 ) -> Result<Vec<Blocker>> {
-    let (plans, blockers) = Box::pin(check_without_copies(context, partitions, ours)).await?;
-    let groups: Vec<_> = plans.into_iter().map(|plan| plan.group.id).collect();
+    let Lowerings { without_copies, blockers, .. } =
+        Box::pin(plan(context, partitions, ours)).await?;
+    let groups: Vec<_> = without_copies.into_iter().map(|plan| plan.group.id).collect();
     if !groups.is_empty() {
         context.warn(FailbackNote::GroupsMovedToEnd { groups });
     }
@@ -212,11 +195,11 @@ pub async fn preview(
 
 /// Nothing but a group's own offset may show that the source has lost records, so every group must
 /// be known.
-async fn check_without_copies(
+async fn plan(
     context: &BackfillContext<'_>,
     partitions: &[PartitionPair],
     ours: &[BackfillGroup],
-) -> Result<(Vec<Lowering>, Vec<Blocker>)> {
+) -> Result<Lowerings> {
     let GroupsAtSource { found, unchecked: groups, .. } =
         Box::pin(find_groups_at_source(context, partitions)).await?;
     let mirror = &context.options.mirror;
@@ -232,14 +215,16 @@ async fn check_without_copies(
         context.warn(FailbackNote::GroupsUnchecked { groups });
     }
 
-    let plans = Box::pin(plan_without_copies(context, partitions, ours, found)).await?;
-    let groups = plans.iter().map(|plan| plan.group.id.clone()).collect();
-    let names = Box::pin(denied_among(context, groups)).await?;
+    let without_copies = Box::pin(plan_without_copies(context, partitions, ours, found)).await?;
+    let with_copies = Box::pin(plan_with_copies(context, partitions, ours)).await?;
+    let plans = without_copies.iter().chain(&with_copies);
+    let groups: BTreeSet<_> = plans.map(|plan| plan.group.id.clone()).collect();
+    let names = Box::pin(denied_among(context, groups.into_iter().collect())).await?;
     if !names.is_empty() {
         let permission = FailbackPermission::CommitOffsets;
         blockers.push(Blocker::MissingPermission { permission, names });
     }
-    Ok((plans, blockers))
+    Ok(Lowerings { with_copies, without_copies, blockers })
 }
 
 /// Finds the groups that are beyond the end of a log, and for which `ours` has no offset there.
