@@ -130,3 +130,24 @@ fn work_on_both_clusters_is_found_with_any_clock_and_an_earlier_commit_is_not() 
         });
     }
 }
+
+#[test]
+fn work_on_both_clusters_is_found_after_kafkas_clock_was_corrected() {
+    desk::run(Setup::Plain, async |desk| {
+        let kafka = &desk.pair.source;
+        let standby = &desk.pair.standby;
+        fail_over(desk).await;
+        sleep(Duration::from_secs(2)).await;
+        for value in [150, 151] {
+            write(kafka, TOPIC, value).await;
+        }
+        kafka.move_clock(-60_000);
+        kafka.commit(0, 3).await;
+        kafka.move_clock(60_000);
+        write(standby, TOPIC, 102).await;
+        standby.commit(0, 2).await;
+
+        let output = desk.standby(&format!("{FAILBACK} --yes")).await;
+        assert_eq!(output.reason(), "groups-worked-on-both", "{}", output.text);
+    });
+}

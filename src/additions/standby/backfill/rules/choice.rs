@@ -159,17 +159,17 @@ pub fn has_worked_on_both(
     source_start: SourceOffset,
 ) -> bool {
     let &OffsetPair { is_share, on_standby, at_source, divergence, is_source_in_use, .. } = pair;
+    let common_end = divergence.same_at_source();
+    // This needs no time of a commit, which is wrong if the source's clock has been set since.
+    let has_read_own_records = is_source_in_use && at_source > common_end;
     match time {
-        CommitTime::BeforeFailover => false,
+        CommitTime::BeforeFailover => has_read_own_records,
         CommitTime::SinceFailover => true,
         // A share group's start offset follows the start of the log, even if nobody reads.
         CommitTime::Unknown if is_share && at_source <= source_start => false,
-        // The operator is asked if the standby's offset would rewind the group, or if the group
-        // has read beyond the common records of a source that is in use.
+        // The operator is also asked if the standby's offset would rewind the group.
         CommitTime::Unknown => {
-            let common_end = divergence.same_at_source();
-            on_standby.same_at_source() < at_source.min(common_end)
-                || (is_source_in_use && at_source > common_end)
+            has_read_own_records || on_standby.same_at_source() < at_source.min(common_end)
         }
     }
 }
