@@ -1,5 +1,5 @@
-//! Tracks the topics that an operator is draining. The tool keeps renewing a short lease on every
-//! broker. If the tool is killed, the lease expires, so nothing has to be stored or cleaned up.
+//! Tracks the topics and groups that an operator is draining. The tool keeps renewing a short lease
+//! on every broker. If the tool is killed, the lease expires, so nothing is stored or cleaned up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 /// The longest lease that a request can get.
 const LEASE_MAX: Duration = Duration::from_secs(30);
 
-/// The most runs that can lease one topic at a time. A further one replaces the oldest.
+/// The most runs that can lease one topic or group at a time. A further one replaces the oldest.
 const RUNS_MAX: usize = 8;
 
 /// The leases of drains on this broker. Each run of a drain has its own, so that the late request
@@ -22,6 +22,8 @@ const RUNS_MAX: usize = 8;
 #[derive(Debug, Default)]
 pub struct Drains {
     leases: Mutex<BTreeMap<TopicId, Vec<DrainLease>>>,
+    /// By mirror and group.
+    group_leases: Mutex<BTreeMap<(String, String), Vec<DrainLease>>>,
     changed: Notify,
 }
 
@@ -50,6 +52,13 @@ impl Drains {
     /// Whether a drain of the topic is running now.
     pub fn is_draining(&self, topic: TopicId) -> bool {
         self.find(topic, |_| Some(())).is_some()
+    }
+
+    /// Whether a drain of one of the mirror's groups is running now.
+    pub fn is_draining_group(&self, mirror: &str, group: &str) -> bool {
+        let leases = self.group_leases.lock();
+        let runs = leases.get(&(mirror.to_owned(), group.to_owned()));
+        runs.is_some_and(|runs| runs.iter().any(|lease| lease.until > Instant::now()))
     }
 
     /// Whether a run's lease on the topic closes a bootstrap port; `None` if it has no lease.
@@ -89,24 +98,14 @@ impl Drains {
         topics: impl IntoIterator<Item = (TopicId, Option<MirrorName>)>,
         terms: LeaseTerms,
     ) {
-        let mut leases = self.leases.lock();
-        let now = Instant::now();
-        let until = now + terms.duration.min(LEASE_MAX);
-        for (topic, closed_port) in topics {
-            let runs = leases.entry(topic).or_default();
-            match runs.iter().position(|lease| lease.terms.run_id == terms.run_id) {
-                Some(own) if runs[own].terms.sequence > terms.sequence => continue,
-                Some(own) => drop(runs.remove(own)),
-                None if runs.len() == RUNS_MAX => drop(runs.remove(0)),
-                None => {}
-            }
-            runs.push(DrainLease { terms, until, closed_port });
-        }
-        leases.retain(|_, runs| {
-            runs.retain(|lease| lease.until > now);
-            !runs.is_empty()
-        });
+        renew(&mut self.leases.lock(), topics, terms);
         self.changed.notify_waiters();
+    }
+
+    /// Grants, renews or releases a run's leases on groups of a mirror.
+    pub(crate) fn lease_groups(&self, mirror: &str, groups: &[String], terms: LeaseTerms) {
+        let groups = groups.iter().map(|group| ((mirror.to_owned(), group.clone()), None));
+        renew(&mut self.group_leases.lock(), groups, terms);
     }
 
     /// Where a mirror's bootstrap port leads now, if it has one.
@@ -148,6 +147,30 @@ impl Drains {
             leases.values().flatten().filter(|lease| lease.closed_port.as_deref() == Some(mirror));
         closing.map(|lease| lease.until).max().filter(|until| *until > Instant::now())
     }
+}
+
+/// Replaces a run's leases on some topics or groups, and forgets all that have expired.
+fn renew<K: Ord>(
+    leases: &mut BTreeMap<K, Vec<DrainLease>>,
+    leased: impl IntoIterator<Item = (K, Option<MirrorName>)>,
+    terms: LeaseTerms,
+) {
+    let now = Instant::now();
+    let until = now + terms.duration.min(LEASE_MAX);
+    for (key, closed_port) in leased {
+        let runs = leases.entry(key).or_default();
+        match runs.iter().position(|lease| lease.terms.run_id == terms.run_id) {
+            Some(own) if runs[own].terms.sequence > terms.sequence => continue,
+            Some(own) => drop(runs.remove(own)),
+            None if runs.len() == RUNS_MAX => drop(runs.remove(0)),
+            None => {}
+        }
+        runs.push(DrainLease { terms, until, closed_port });
+    }
+    leases.retain(|_, runs| {
+        runs.retain(|lease| lease.until > now);
+        !runs.is_empty()
+    });
 }
 
 #[cfg(test)]

@@ -150,10 +150,30 @@ pub(crate) fn preview_stop(
     all_or_nothing(request.into(), checked)
 }
 
-/// A drain needs the same permissions as the stop that follows it.
+/// A drain needs the same permissions as the stop or the move that follows it.
 pub(crate) fn lease_drain(access: &CallerAccess<'_>, request: LeaseMirrorDrainRequest) -> Divided {
-    let checked = check_stop(access, &request.to_stop());
+    let checked = check_stop(access, &request.to_stop())
+        .and_then(|()| check_group_move(access, &request.group_ids));
     all_or_nothing(request.into(), checked)
+}
+
+/// A move decides which offsets a group gets, so the caller must be able to commit them.
+pub(crate) fn check_group_move(
+    access: &CallerAccess<'_>,
+    groups: &[String],
+) -> Result<(), CommandRefusal> {
+    let denied = groups.iter().find(|group| !may_move_group(access, group));
+    denied.map_or(Ok(()), |group| {
+        access.check(Operation::Read, ResourceType::Group, group).map_err(|denial| {
+            CommandRefusal { code: denial.code().code(), message: denial.to_string() }
+        })
+    })
+}
+
+/// Whether the caller passes [`check_group_move`] for this group.
+pub(crate) fn may_move_group(access: &CallerAccess<'_>, group: &str) -> bool {
+    access.allows(Operation::Read, ResourceType::Group, group)
+        || access.allows_on_cluster(Operation::Alter)
 }
 
 /// Checks the topics and patterns of a start. The controller checks each topic that the patterns

@@ -275,7 +275,7 @@ impl Change<'_> {
         let image = self.context.broker.host.image();
         let stage = if !topics.iter().all(|topic| is_running(&image, *topic)) {
             CopyStage::Stopping
-        } else if self.is_moving(&topics) {
+        } else if self.is_moving(mirror, &topics) {
             CopyStage::Moving(presence)
         } else {
             CopyStage::Copying(presence)
@@ -303,16 +303,18 @@ impl Change<'_> {
         }
     }
 
-    /// Whether the requester must survive until it or its topics have moved: they are being
-    /// drained, or they have just become mirror topics under a member.
-    fn is_moving(&self, topics: &BTreeSet<TopicId>) -> bool {
+    /// Whether the requester must survive until its group or its topics have moved: either is being
+    /// drained, or the topics have just become mirror topics under a member.
+    fn is_moving(&self, mirror: &MirrorName, topics: &BTreeSet<TopicId>) -> bool {
         let is_displaced = matches!(self.requester, Requester::Consumer(ConsumerId::Member(_)))
             && self
                 .context
                 .demoted_topic_request(topics.iter().copied())
                 .is_some_and(|demoted| demoted.is_in_grace_period());
         let drains = &self.context.broker.host.drains;
-        is_displaced || topics.iter().any(|topic| drains.is_draining(*topic))
+        is_displaced
+            || drains.is_draining_group(mirror, self.group)
+            || topics.iter().any(|topic| drains.is_draining(*topic))
     }
 
     fn last_ruling(&self, mirror: &MirrorName) -> Option<Ruling> {
@@ -328,7 +330,7 @@ impl Change<'_> {
         let (time, Judgement { ruling, .. }) =
             host.copied_groups.last_ruling(&self.image, self.group, mirror)?;
         let is_repeated = match (ruling, self.requester) {
-            (Ruling::Refuse, _) if self.is_moving(topics) => false,
+            (Ruling::Refuse, _) if self.is_moving(mirror, topics) => false,
             (Ruling::Refuse, Requester::Consumer(consumer)) => {
                 topics.is_subset(&host.copied_groups.refused_topics(self.group, consumer))
             }

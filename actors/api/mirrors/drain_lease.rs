@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use protocol::messages::{
     ApplyDrainLeaseRequest, ApplyDrainLeaseResponse, LeaseMirrorDrainRequest,
-    LeaseMirrorDrainResponse,
+    LeaseMirrorDrainResponse, MoveMirrorGroupsRequest,
 };
 use raft::MetadataImage;
 
@@ -23,20 +23,31 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 pub fn is_change(context: &RequestContext, request: &LeaseMirrorDrainRequest) -> bool {
     let host = &context.broker.host;
     let image = host.image();
-    let response = select_topics(&image, request);
+    let response = preview(&image, request);
     let requested = (request.lease_ms > 0).then_some(request.closes_port);
     let mut topics = response.topics.iter().filter_map(|topic| image.topics.by_name(&topic.name));
-    is_granted(&response)
-        && topics.any(|topic| host.drains.closes_port(topic.id, request.run_id) != requested)
+    let changes_group = request.group_ids.iter().any(|group| {
+        host.drains.is_draining_group(&request.mirror_name, group) != requested.is_some()
+    });
+    is_granted(request, &response)
+        && (changes_group
+            || topics.any(|topic| host.drains.closes_port(topic.id, request.run_id) != requested))
 }
 
-/// The topics of a request, each with the result that its stop would have.
-fn select_topics(
-    image: &MetadataImage,
-    request: &LeaseMirrorDrainRequest,
-) -> LeaseMirrorDrainResponse {
-    match image.preview_mirror_stop(&request.to_stop().into_preview()) {
-        Ok(preview) => LeaseMirrorDrainResponse { topics: preview.topics, ..Default::default() },
+/// Checks the stop or the move that follows the drain. Each topic has the result of its stop.
+fn preview(image: &MetadataImage, request: &LeaseMirrorDrainRequest) -> LeaseMirrorDrainResponse {
+    let topics = if request.group_ids.is_empty() {
+        image.preview_mirror_stop(&request.to_stop().into_preview()).map(|preview| preview.topics)
+    } else {
+        let group_move = MoveMirrorGroupsRequest {
+            mirror_name: request.mirror_name.clone(),
+            group_ids: request.group_ids.clone(),
+            ..MoveMirrorGroupsRequest::default()
+        };
+        image.check_group_move(&group_move).map(|_| Vec::new())
+    };
+    match topics {
+        Ok(topics) => LeaseMirrorDrainResponse { topics, ..Default::default() },
         Err(error) => LeaseMirrorDrainResponse {
             error_code: error.code(),
             error_message: Some(error.to_string()),
@@ -45,8 +56,11 @@ fn select_topics(
     }
 }
 
-fn is_granted(response: &LeaseMirrorDrainResponse) -> bool {
-    !response.topics.is_empty() && response.topics.iter().all(|topic| topic.error_code == 0)
+fn is_granted(request: &LeaseMirrorDrainRequest, response: &LeaseMirrorDrainResponse) -> bool {
+    let is_empty = request.group_ids.is_empty() && response.topics.is_empty();
+    !is_empty
+        && response.error_code == 0
+        && response.topics.iter().all(|topic| topic.error_code == 0)
 }
 
 /// Handles a LeaseMirrorDrain request.
@@ -55,8 +69,8 @@ pub async fn lease_mirror_drain(
     request: &LeaseMirrorDrainRequest,
 ) -> LeaseMirrorDrainResponse {
     let image = host.image();
-    let response = select_topics(&image, request);
-    if !is_granted(&response) {
+    let response = preview(&image, request);
+    if !is_granted(request, &response) {
         return response;
     }
     let lease = &ApplyDrainLeaseRequest {
@@ -66,6 +80,8 @@ pub async fn lease_mirror_drain(
         hold_writes: request.hold_writes,
         run_id: request.run_id,
         sequence: request.sequence,
+        mirror_name: request.mirror_name.clone(),
+        group_ids: request.group_ids.clone(),
         image_version: host.image_version().cast_signed(),
     };
     let brokers: Vec<_> = image.cluster.unfenced().map(|broker| broker.id).collect();
@@ -87,7 +103,7 @@ pub async fn apply_drain_lease(
     let duration = Duration::from_millis(u64::try_from(request.lease_ms).unwrap_or(0));
     let has_caught_up =
         |_: &MetadataImage| host.image_version().cast_signed() >= request.image_version;
-    // A lease ends only once this broker knows of the stop that has followed the drain.
+    // A lease ends only once this broker knows of the stop or move that has followed the drain.
     if !duration.is_zero() || host.wait_for_image(TIMEOUT, has_caught_up).await {
         let image = host.image();
         let topics = request.topics.iter().filter_map(|name| {
@@ -102,6 +118,7 @@ pub async fn apply_drain_lease(
             holds_writes: request.hold_writes,
         };
         host.drains.lease(topics, terms);
+        host.drains.lease_groups(&request.mirror_name, &request.group_ids, terms);
     }
     ApplyDrainLeaseResponse::default()
 }

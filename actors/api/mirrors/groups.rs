@@ -7,12 +7,13 @@ use mirror::problem::Problem;
 use protocol::error_code::ErrorCode;
 use protocol::messages::move_mirror_groups_response::GroupComparison;
 use protocol::messages::{MoveMirrorGroupsRequest, MoveMirrorGroupsResponse};
-use raft::acl::{Operation, ResourceType};
 use tokio::time::timeout;
 
 use crate::api::admin;
 use crate::api::authorization::Divided;
-use crate::api::authorization::mirror_permissions::{CommandRefusal, all_or_nothing};
+use crate::api::authorization::mirror_permissions::{
+    all_or_nothing, check_group_move, may_move_group,
+};
 use crate::mirrors::group_lookup::compare_groups;
 use crate::request::access::CallerAccess;
 use crate::request::context::RequestContext;
@@ -20,23 +21,13 @@ use crate::request::context::RequestContext;
 /// Time limit for reading the offsets on both clusters.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A move decides which offsets a group gets, so the caller must be able to commit them.
+/// Checks the permissions on the groups of a request.
 pub(crate) fn check_permissions(
     access: &CallerAccess<'_>,
     request: MoveMirrorGroupsRequest,
 ) -> Divided {
-    let denied = request.group_ids.iter().find(|group| !may_move(access, group));
-    let checked = denied.map_or(Ok(()), |group| {
-        access.check(Operation::Read, ResourceType::Group, group).map_err(|denial| {
-            CommandRefusal { code: denial.code().code(), message: denial.to_string() }
-        })
-    });
+    let checked = check_group_move(access, &request.group_ids);
     all_or_nothing(request.into(), checked)
-}
-
-fn may_move(access: &CallerAccess<'_>, group: &str) -> bool {
-    access.allows(Operation::Read, ResourceType::Group, group)
-        || access.allows_on_cluster(Operation::Alter)
 }
 
 /// A comparison is not audited, because a drain repeats it.
@@ -85,7 +76,7 @@ async fn compare(
     let mut groups = request.group_ids;
     if groups.is_empty() {
         groups = host.image().moved_groups(mirror);
-        groups.retain(|group| may_move(&context.access(), group));
+        groups.retain(|group| may_move_group(&context.access(), group));
     }
     if groups.is_empty() {
         return Ok(Vec::new());

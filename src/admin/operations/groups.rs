@@ -17,6 +17,7 @@ use super::outcome::OperationError;
 use super::request::{TopicRequest, TopicSelector};
 use super::stop::activity::{Activity, GroupActivity};
 use super::stop::drain::DrainProgress;
+use super::stop::lease;
 use super::wait::WaitOptions;
 
 /// A consumer with `assign()` shows only by its commits, and by default those are 5 s apart.
@@ -94,9 +95,25 @@ pub async fn return_after_failback(admin: &MirrorAdmin, mirror: &str) -> Result<
     move_to_source(admin, GroupRequest { mirror, groups: &groups }).await
 }
 
-/// Waits until the groups have left the source, and the destination has their last offsets.
-/// Returns why it has given up, if it has.
+/// Moves the groups once they have left the source, and the destination has their last offsets.
+/// Consumers that come early wait meanwhile. Returns why it has given up, if it has.
 pub async fn drain(
+    admin: &MirrorAdmin,
+    request: GroupRequest<'_>,
+    quiet_period: Duration,
+    options: WaitOptions<DrainProgress>,
+) -> Result<Option<OperationError>> {
+    let work = async {
+        let failure = Box::pin(wait_until_drained(admin, request, quiet_period, options)).await?;
+        if failure.is_none() {
+            move_to_destination(admin, request).await?;
+        }
+        Ok(failure)
+    };
+    lease::hold_groups(admin, request.mirror, request.groups, Box::pin(work)).await
+}
+
+async fn wait_until_drained(
     admin: &MirrorAdmin,
     request: GroupRequest<'_>,
     quiet_period: Duration,

@@ -6,7 +6,7 @@ pub mod deletions;
 mod discovery;
 pub mod drain;
 pub mod groups;
-mod lease;
+pub(crate) mod lease;
 mod quiet_periods;
 pub mod removals;
 pub mod report;

@@ -272,9 +272,11 @@ def test_refused_consumer_without_a_member_id_must_resume_but_a_tool_need_not(mi
 
 
 @pytest.mark.long
-def test_member_that_moves_during_a_drain_waits_for_the_stop(mirror, source, copy, running):
+@pytest.mark.parametrize("subject", ["--topics", pytest.param("--groups", marks=pytest.mark.long)])
+def test_member_that_moves_during_a_drain_waits_for_the_stop(mirror, source, copy, running,
+                                                             subject):
     drain = [copy.binary, "kafka-mirrors", "--bootstrap-server", copy.bootstrap, "--stop",
-             "--drain", "--verbose", "--mirror", mirror.name, "--topics", mirror.name]
+             "--drain", "--verbose", "--mirror", mirror.name, subject, mirror.name]
     with contextlib.closing(confluent.consumer(source, mirror.name)) as remaining:
         remaining.subscribe([mirror.name])
         confluent.consume(remaining, 90)
@@ -284,7 +286,7 @@ def test_member_that_moves_during_a_drain_waits_for_the_stop(mirror, source, cop
                 assert_waits(moved)
                 remaining.close()
                 assert draining.child.wait(60) == 0
-                mirror.write(copy, mirror.name, count=1)
+                mirror.write(copy if subject == "--topics" else source, mirror.name, count=1)
                 confluent.consume(moved, 1)
                 assert_code(0, lambda: commit(moved))
     assert mirror.offsets()[0] > 10

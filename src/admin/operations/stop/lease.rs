@@ -1,5 +1,5 @@
-//! Holds the lease of a drain. While it lasts, writes that come early get an error that clients
-//! retry, and a bootstrap port that is about to be redirected refuses connections.
+//! Holds the lease of a drain. While it lasts, writes and consumers that come early get an error
+//! that clients retry, and a bootstrap port that is about to be redirected refuses connections.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
@@ -24,7 +24,37 @@ pub(super) async fn hold<T>(
     hold_writes: &watch::Sender<bool>,
     work: impl Future<Output = T>,
 ) -> T {
-    let mut lease = Lease::new(admin, request);
+    let stop = stop_request(request);
+    let request = LeaseMirrorDrainRequest {
+        mirror_name: stop.mirror_name,
+        topics: stop.topics,
+        patterns: stop.patterns,
+        closes_port: stop.redirect_clients,
+        ..LeaseMirrorDrainRequest::default()
+    };
+    keep(Lease::new(admin, request), hold_writes, work).await
+}
+
+/// Runs `work` with groups of a mirror leased.
+pub(crate) async fn hold_groups<T>(
+    admin: &MirrorAdmin,
+    mirror: &str,
+    groups: &[String],
+    work: impl Future<Output = T>,
+) -> T {
+    let request = LeaseMirrorDrainRequest {
+        mirror_name: mirror.to_owned(),
+        group_ids: groups.to_vec(),
+        ..LeaseMirrorDrainRequest::default()
+    };
+    keep(Lease::new(admin, request), &watch::Sender::new(false), work).await
+}
+
+async fn keep<T>(
+    mut lease: Lease,
+    hold_writes: &watch::Sender<bool>,
+    work: impl Future<Output = T>,
+) -> T {
     let mut changes = hold_writes.subscribe();
     lease.renew().await;
     let renewals = async {
@@ -51,16 +81,8 @@ struct Lease {
 }
 
 impl Lease {
-    fn new(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Lease {
-        let stop = stop_request(request);
-        let request = LeaseMirrorDrainRequest {
-            mirror_name: stop.mirror_name,
-            topics: stop.topics,
-            patterns: stop.patterns,
-            closes_port: stop.redirect_clients,
-            run_id: RandomState::new().hash_one(std::process::id()).cast_signed(),
-            ..LeaseMirrorDrainRequest::default()
-        };
+    fn new(admin: &MirrorAdmin, mut request: LeaseMirrorDrainRequest) -> Lease {
+        request.run_id = RandomState::new().hash_one(std::process::id()).cast_signed();
         // On a shared connection, renewals would wait behind the checks of a slow source.
         Lease { admin: MirrorAdmin::new(admin.client().with_own_connections()), request }
     }

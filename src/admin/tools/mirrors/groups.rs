@@ -36,8 +36,9 @@ pub(super) async fn stop(
             let failures = Messages::of(wording::outcome::failures(&[failure], request.mirror));
             return Ok(Printout { failures, ..Printout::default() });
         }
+    } else {
+        groups::move_to_destination(admin, request).await?;
     }
-    groups::move_to_destination(admin, request).await?;
 
     let commits = Box::pin(GroupCommits::read(admin)).await;
     let unknown = request.groups.iter().filter(|group| {
