@@ -83,7 +83,8 @@ fn apply_ends(
     without_end
 }
 
-async fn source_ends(
+/// The high watermarks that the source reports for these partitions.
+pub(super) async fn source_ends(
     context: &MirrorContext,
     ids: &BTreeSet<TopicIdPartition>,
 ) -> Result<BTreeMap<TopicIdPartition, Offset>, Error> {

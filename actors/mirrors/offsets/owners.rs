@@ -6,14 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use config::MirrorConfig;
 use mirror::offset_ownership::left_behind::LeftOffset;
 use mirror::offset_ownership::{OffsetPhase, began_on_destination, is_clash};
-use protocol::ids::{TopicId, TopicIdPartition};
-use protocol::messages::move_mirror_groups_response::GroupComparison;
+use protocol::ids::{Offset, TopicId, TopicIdPartition};
+use protocol::messages::move_mirror_groups_response::{CommitBeyondEnd, GroupComparison};
 use protocol::offset_origin::OffsetOrigin;
 use raft::acl::{Acl, ResourceType};
 use raft::{MetadataImage, Site};
 
 use super::groups::{self, GroupOffsets, ReadPurpose, SourceGroups, SourceOffset};
 use super::left_behind::{self, LeftOffsets};
+use super::metadata::source_ends;
 use super::rewinds::local_groups;
 use super::stored::{Committed, GROUPS_PER_READ, GroupQuery, LocalReader, StoredOffsets};
 use crate::mirrors::context::MirrorContext;
@@ -202,6 +203,9 @@ pub(in crate::mirrors) async fn compare(
     let topics = running_topics(&image, mirror);
     let source = Box::pin(read_source(context, &image, &topics, names)).await?;
 
+    let ids = source.offsets.values().flat_map(BTreeMap::keys).copied().collect();
+    let ends = Box::pin(source_ends(context, &ids)).await.unwrap_or_default();
+
     let listed = local_groups(context, &image).await?;
     let patterns = image.group_patterns(mirror);
     let mut errors = Vec::new();
@@ -217,6 +221,7 @@ pub(in crate::mirrors) async fn compare(
             let has_members = here.iter().any(|listed| {
                 listed.group_id == *group && !["Empty", "Dead"].contains(&&*listed.group_state)
             });
+            let missing = missing_commits(group, &stored, &source);
             comparisons.push(GroupComparison {
                 group_id: group.clone(),
                 is_selected: patterns.as_ref().is_some_and(|patterns| patterns.matches(group)),
@@ -226,7 +231,8 @@ pub(in crate::mirrors) async fn compare(
                     .any(|(_, origin)| origin.is_swapped && origin.is_copy()),
                 offsets_ahead: offsets_ahead(group, &stored, &source, &topics),
                 offsets_behind_namesake: offsets_behind_namesake(group, &stored, &source),
-                commits_missing: commits_missing(group, &stored, &source),
+                commits_missing: i64::try_from(missing.len()).unwrap_or(i64::MAX),
+                beyond_end: beyond_end(group, &missing, &stored, &ends),
                 reads_other_topics: false,
                 has_moved: image.owns_group(mirror, group, origins),
             });
@@ -314,8 +320,12 @@ fn offsets_behind_namesake(group: &str, stored: &StoredOffsets, source: &SourceG
     behind
 }
 
-/// How many of a group's commits at the source are not the ones here.
-fn commits_missing(group: &str, stored: &StoredOffsets, source: &SourceGroups) -> i64 {
+/// A group's offsets at the source, where its commits are not the ones here.
+fn missing_commits(
+    group: &str,
+    stored: &StoredOffsets,
+    source: &SourceGroups,
+) -> Vec<(TopicIdPartition, i64)> {
     let is_here = |id: TopicIdPartition, commit: &SourceOffset| {
         let here = stored.offsets.get(group).and_then(|offsets| offsets.get(&id));
         let may_be_higher = source.shares.contains(group)
@@ -323,7 +333,28 @@ fn commits_missing(group: &str, stored: &StoredOffsets, source: &SourceGroups) -
         stored.has(group, id, commit) || (may_be_higher && here > Some(&commit.offset))
     };
     let commits = source.offsets.get(group).into_iter().flatten();
-    commits.map(|(id, commit)| i64::from(!is_here(*id, commit))).sum()
+    let missing = commits.filter(|(id, commit)| !is_here(**id, commit));
+    missing.map(|(id, commit)| (*id, commit.offset)).collect()
+}
+
+/// The `missing` commits that cannot be copied as they are, because no log has their offsets.
+fn beyond_end(
+    group: &str,
+    missing: &[(TopicIdPartition, i64)],
+    stored: &StoredOffsets,
+    source_ends: &BTreeMap<TopicIdPartition, Offset>,
+) -> Vec<CommitBeyondEnd> {
+    let beyond = missing.iter().filter_map(|(id, offset)| {
+        let end = source_ends.get(id).filter(|end| (0..*offset).contains(&end.0))?;
+        let here = stored.offsets.get(group).and_then(|offsets| offsets.get(id));
+        Some(CommitBeyondEnd {
+            topic_id: id.topic_id.0,
+            partition: id.partition.0,
+            source_end: end.0,
+            offset: here.copied().unwrap_or(-1),
+        })
+    });
+    beyond.collect()
 }
 
 #[cfg(test)]

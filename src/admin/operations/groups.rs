@@ -1,11 +1,13 @@
 //! Moves groups to the destination ahead of their topics, and back to the source.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::wait::Wait;
 use client::{Error, Result};
 use mirror::problem::Problem;
 use protocol::error_code::ErrorCode;
+use protocol::ids::TopicId;
 use protocol::messages::MoveMirrorGroupsRequest;
 use protocol::messages::check_mirror_source_request::SourceCheck;
 use protocol::messages::check_mirror_source_response::SourceGroupStatus;
@@ -122,7 +124,8 @@ async fn wait_until_drained(
     let WaitOptions { timeout, mut on_progress, cancelled } = options;
     let mut active = vec![Activity::FirstResponse];
     let draining = async {
-        let mut drain = GroupDrain { admin, request, quiet_period, last: None };
+        let mut drain =
+            GroupDrain { admin, request, quiet_period, last: None, first_ends: BTreeMap::new() };
         loop {
             let found = match Box::pin(drain.activities()).await {
                 Ok(found) if found.is_empty() => return Ok(None),
@@ -159,6 +162,8 @@ struct GroupDrain<'a> {
     quiet_period: Duration,
     /// The groups at the source, and since when they have been like that.
     last: Option<(Vec<SourceGroupStatus>, Instant)>,
+    /// For each commit beyond the end of the source's log, the first end that was seen.
+    first_ends: BTreeMap<(String, TopicId, i32), i64>,
 }
 
 impl GroupDrain<'_> {
@@ -179,6 +184,7 @@ impl GroupDrain<'_> {
                 group.group_id
             )));
         }
+        self.accept_log_ends(&mut compared);
         let missing: Vec<_> = compared.iter().filter(|group| group.commits_missing > 0).collect();
         if let Some(group) = missing.iter().find(|group| !group.is_selected) {
             return Err(Error::Failed(format!(
@@ -209,6 +215,20 @@ impl GroupDrain<'_> {
             active.push(Activity::LastOffsetCopy);
         }
         Ok(active)
+    }
+
+    /// A commit beyond the end of the source's log is copied as that end, and then is not missing.
+    /// The first end that was seen counts, because the copy never reaches that of a busy log.
+    fn accept_log_ends(&mut self, compared: &mut [GroupComparison]) {
+        let earlier = std::mem::take(&mut self.first_ends);
+        for group in compared {
+            for commit in &group.beyond_end {
+                let key = (group.group_id.clone(), TopicId(commit.topic_id), commit.partition);
+                let end = earlier.get(&key).copied().unwrap_or(commit.source_end);
+                self.first_ends.insert(key, end);
+                group.commits_missing -= i64::from(commit.offset >= end);
+            }
+        }
     }
 
     /// How the groups use the source, given its response to a query that `began` then.

@@ -293,6 +293,14 @@ def test_member_that_moves_during_a_drain_waits_for_the_stop(mirror, source, cop
 
 
 @pytest.mark.long
+def test_drain_moves_a_group_that_is_beyond_the_end_of_the_source(mirror, source):
+    confluent.commit(source, mirror.name, mirror.name, [500])
+    moved = mirror.move("--stop", "--drain", "--quiet-period", "1s", "--timeout", "20s")
+    assert moved.returncode == 0, moved
+    assert mirror.offsets() == {0: 100}
+
+
+@pytest.mark.long
 def test_earlier_local_commit_does_not_bypass_the_wait_for_records(source, copy, unique):
     mirror = Mirror(source, copy, unique("input"))
     output = f"{mirror.name}-output"
