@@ -21,8 +21,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::divergence::{self, TwoLogs};
-use mirror::FetchEvent;
 use mirror::fetching::{Continuation, SourceLeader};
+use mirror::{FetchEvent, SourceError};
 use net::Dialect;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 use storage::{CompactionReach, ReadView};
@@ -30,9 +30,11 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::MirrorFetcherState;
 use super::effects::Answer;
+use crate::host::Host;
 use crate::mirrors::source::comparison::Comparison;
 use crate::mirrors::source::partition_log::{SourcePartitionLog, has_large_batch};
 use crate::mirrors::source::{CallError, find_newer_leader};
+use crate::partition::mirror::holes::{Holes, source_may_compact};
 
 /// Timeout for each query.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -67,6 +69,8 @@ pub(super) fn query(
     let reaches = reaches(&view);
     let source_epoch = fetcher.engine.partition(id)?.source_epoch();
     let permits = Arc::clone(&fetcher.idle_comparisons.0);
+    let host = Arc::clone(&fetcher.host);
+    let holes = Arc::clone(&fetcher.running.get(&id)?.shared().holes);
     let source = SourcePartitionLog {
         client: fetcher.client.clone(),
         partition: fetcher.partitions.get(&id)?.partition.clone(),
@@ -81,8 +85,33 @@ pub(super) fn query(
         }
         let _permit = wait_for_turn(&source, &view, &permits).await;
         let result = Box::pin(compare(&source, source_epoch, &view, &reaches)).await;
+        if let Ok(Continuation::Possible { forgotten_epoch }) = result
+            && forgotten_epoch != LeaderEpoch::NONE
+            && let Err(error) = Box::pin(suspect_keys(&host, &holes, &source, &view)).await
+        {
+            return Answer::QueryFailed(error);
+        }
         result.map_or_else(Answer::QueryFailed, Answer::Compared)
     })
+}
+
+/// Has the keys compared after the source has forgotten an epoch. It may have lost that epoch's
+/// records, and compacted away those that replaced them. No hole of the copy would show that.
+async fn suspect_keys(
+    host: &Arc<Host>,
+    holes: &Holes,
+    source: &SourcePartitionLog,
+    view: &ReadView,
+) -> Result<(), CallError> {
+    let is_compacted = source_may_compact(host.settings().topic(&source.partition.topic));
+    if !is_compacted {
+        return Ok(());
+    }
+
+    let uncopied = view.log_end()..Offset(i64::MAX);
+    let recorded = holes.suspect(host, source.partition.id(), Some(uncopied)).await;
+    recorded
+        .map_err(|error| CallError::Source(SourceError::Temporary { reason: error.to_string() }))
 }
 
 /// The leader that has replaced the one of `epoch`, if our log suggests that there is one.

@@ -196,9 +196,9 @@ fn loss_that_later_looks_like_a_forgotten_epoch_waits_for_a_start() {
     });
 }
 
-/// A compacted copy of the keys 0 to 5 fails with a loss of the last three. That then looks like a
-/// forgotten epoch, after which the source has written `later_keys`. The operator starts the copy.
-async fn start_after_disguised_loss(pair: &mut Pair, kafka: &Kafka, later_keys: &[u8]) {
+/// Copies the keys 0 to 5 of a compacted topic, the last three in an epoch of their own. While the
+/// link is cut, the source then writes `later_keys` in the next epoch.
+async fn copy_keys(pair: &mut Pair, later_keys: &[u8]) {
     pair.source.set(TOPIC_RESOURCE, TOPIC, "cleanup.policy", "compact").await;
     write(&pair.source, &[0, 1, 2], Some(b"value")).await;
     restart(&mut pair.source, Crash::Kill).await;
@@ -210,6 +210,23 @@ async fn start_after_disguised_loss(pair: &mut Pair, kafka: &Kafka, later_keys: 
     pair.standby.cluster.to_source.cut();
     restart(&mut pair.source, Crash::Kill).await;
     write(&pair.source, later_keys, Some(b"newer")).await;
+}
+
+#[test]
+fn running_copy_finds_a_lost_key_behind_a_forgotten_epoch() {
+    run_without_mirror(Disguise::Nothing, async |pair, kafka| {
+        copy_keys(pair, &[3, 4, 6]).await;
+        reconnect_without_last_epoch(pair, kafka, 6).await;
+        let lost = Some(Problem::KeysLostAtSource { offset: 5 });
+        pair.row("the lost key", |row| row.reason.as_ref().map(Problem::decode) == lost).await;
+        assert!(table(&pair.standby.leader(0).await.1).contains_key(&5));
+    });
+}
+
+/// The copy fails with the loss of its last epoch, which later only looks forgotten. The operator
+/// then starts it.
+async fn start_after_disguised_loss(pair: &mut Pair, kafka: &Kafka, later_keys: &[u8]) {
+    copy_keys(pair, later_keys).await;
     let truth = reconnect_without_last_epoch(pair, kafka, 3).await;
     pair.row("FAILED", |row| row.state == "FAILED" && row.attempt < 0).await;
     kafka.set(truth);
