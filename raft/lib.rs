@@ -21,8 +21,8 @@ pub use metadata::generation;
 pub use metadata::image::{
     ClusterImage, ConfigResource, ConfigsImage, ExplicitSettings, LastKnownImage, Logs,
     MetadataImage, MirrorImage, MirrorPolicy, MirrorRole, MirrorTopic, MirrorsImage,
-    PartitionImage, ProducerIdCursor, Replaced, ResponsesImage, Site, StopState, TopicImage,
-    TopicPolicy, TopicsImage, default_min_isr_record,
+    PartitionImage, ProducerIdCursor, RefusedMembers, Replaced, ResponsesImage, Site, StopState,
+    TopicImage, TopicPolicy, TopicsImage, default_min_isr_record,
 };
 pub use metadata::internal_topics::{
     CONSUMER_OFFSETS, MIRROR_STATE, SHARE_GROUP_STATE, TRANSACTION_STATE, is_internal,

@@ -176,7 +176,8 @@ pub async fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGr
         Ok(()) => call_for_member(context, &group_id, command, timeout).await,
         // The consumer gets its refusal when it comes back with the id.
         Err(error) if error.code == Ruling::Refuse.code() && takes_member_id => {
-            member_id = joins::refused_member_id(context, &group_id, fresh_id);
+            member_id = format!("refused-{fresh_id}");
+            joins::refuse_member_id(context, &group_id, &member_id);
             Err(ErrorCode::MemberIdRequired)
         }
         Err(error) => Err(error.code),

@@ -98,6 +98,7 @@ impl MetadataDelta {
             | MetadataRecord::TopicAwaitsAcls(_)
             | MetadataRecord::ClientQuota(_)
             | MetadataRecord::MirrorQuota(_)
+            | MetadataRecord::MirrorRefusedMember(_)
             | MetadataRecord::MirrorStatus(_)
             | MetadataRecord::MirrorTopicLoss(_)
             | MetadataRecord::MirrorPolicyChange(_)

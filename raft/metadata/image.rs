@@ -11,6 +11,7 @@ mod logs;
 mod min_isr;
 mod mirrors;
 mod policy;
+mod refused_members;
 mod replicas;
 mod responses;
 mod snapshot;
@@ -26,6 +27,7 @@ pub(crate) use min_isr::{ELR_VERSION, MIN_ISR};
 pub use mirrors::{MirrorImage, MirrorsImage};
 pub(crate) use policy::Owned;
 pub use policy::{MirrorPolicy, Replaced, Site, TopicPolicy};
+pub use refused_members::RefusedMembers;
 pub use responses::ResponsesImage;
 pub use topics::{MirrorRole, MirrorTopic, PartitionImage, StopState, TopicImage, TopicsImage};
 
@@ -69,6 +71,8 @@ pub struct MetadataImage {
     mirror_policies: MirrorPolicies,
     /// What mirrors last knew of sources that they no longer keep up with.
     pub last_known: LastKnownImage,
+    /// The consumers that mirrors have kept out of their groups.
+    pub refused_members: RefusedMembers,
     /// The users' SCRAM credentials.
     pub scram: ScramImage,
     /// Finalized feature levels by name; level 0 is left out.
@@ -139,6 +143,7 @@ impl MetadataImage {
             MetadataRecord::MirrorHold(r) => self.replay_mirror_hold(r),
             MetadataRecord::MirrorGroupMove(r) => self.replay_group_move(r),
             MetadataRecord::MirrorLeftBehind(r) => self.replay_left_behind(r),
+            MetadataRecord::MirrorRefusedMember(r) => self.refused_members.replay(r),
             MetadataRecord::MirrorStoppedPatterns(r) => self.replay_stopped_patterns(r),
             MetadataRecord::MirrorStatus(r) => self.replay_mirror_status(r),
             MetadataRecord::Scram(r) => self.scram.replay(r),

@@ -20,8 +20,8 @@ pub use mirror_history::{
 };
 pub use mirror_status::{
     MirrorGroupMove, MirrorHold, MirrorLeftBehind, MirrorOffsetsCopied, MirrorPolicyChange,
-    MirrorSourceEnd, MirrorSourceTopicId, MirrorStatus, MirrorStoppedPatterns, MirrorTopicLoss,
-    MirrorTopicReturned, SourceEnd,
+    MirrorRefusedMember, MirrorSourceEnd, MirrorSourceTopicId, MirrorStatus,
+    MirrorStoppedPatterns, MirrorTopicLoss, MirrorTopicReturned, SourceEnd,
 };
 pub use mirror_stop::{Failover, MirrorStop};
 
@@ -100,6 +100,8 @@ pub enum MetadataRecord {
     MirrorGroupMove(MirrorGroupMove),
     /// What a mirror's source has of a group that belongs to the destination.
     MirrorLeftBehind(MirrorLeftBehind),
+    /// A consumer was kept out of a group that belongs to a mirror's source.
+    MirrorRefusedMember(MirrorRefusedMember),
     /// A topic's loss at the source.
     MirrorTopicLoss(MirrorTopicLoss),
     /// The change of a topic's cleanup policy that waits for the deletion delay.

@@ -179,6 +179,7 @@ impl<'a> PolicyScope<'a> {
             | MetadataRecord::MirrorPartitionStopped(_)
             | MetadataRecord::MirrorPolicyChange(_)
             | MetadataRecord::MirrorQuota(_)
+            | MetadataRecord::MirrorRefusedMember(_)
             | MetadataRecord::MirrorSourceClusterId(_)
             | MetadataRecord::MirrorSourceEnd(_)
             | MetadataRecord::MirrorSourceTopicId(_)

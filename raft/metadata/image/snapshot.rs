@@ -40,6 +40,7 @@ impl MetadataImage {
         records.extend(self.quotas.records());
         self.push_configs(&mut records);
         self.push_mirrors(&mut records);
+        records.extend(self.refused_members.records());
         records.extend(self.acls.to_records());
         records.extend(self.denials.mirror_records().map(MetadataRecord::MirrorDenial));
         records.extend(self.denials.kept_records().into_iter().map(MetadataRecord::KeptDenials));

@@ -10,7 +10,8 @@ use crate::metadata::error::Error;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
-    MetadataRecord, MirrorOffsetsCopied, MirrorSourceEnd, MirrorStatus, SourceEnd,
+    MetadataRecord, MirrorOffsetsCopied, MirrorRefusedMember, MirrorSourceEnd, MirrorStatus,
+    SourceEnd,
 };
 
 impl MetadataImage {
@@ -48,6 +49,9 @@ fn status_records(
     if !request.left_groups.is_empty() || !request.group_clashes.is_empty() {
         return super::left_behind::records(image, &mirror, request);
     }
+    if !request.refused_members.is_empty() {
+        return refusal_records(image, &mirror, request);
+    }
     if !request.losses.is_empty() {
         return image.loss_records(&mirror, &request.losses);
     }
@@ -63,6 +67,33 @@ fn status_records(
         MirrorStatus { mirror, timeline: None, comparison: Some(request.comparison.to_vec()) }
     };
     vec![MetadataRecord::MirrorStatus(status)]
+}
+
+/// The records for the refusals that have begun or ended.
+fn refusal_records(
+    image: &MetadataImage,
+    mirror: &MirrorName,
+    request: &RecordMirrorStatusRequest,
+) -> Vec<MetadataRecord> {
+    if !image.has_mirror_ownership_formats() {
+        return Vec::new();
+    }
+
+    let members = request.refused_members.iter().map(|member| MirrorRefusedMember {
+        mirror: mirror.clone(),
+        group: member.group.clone(),
+        member_id: member.member_id.clone(),
+        move_number: member.move_number,
+        topic_id: TopicId(member.topic_id),
+        is_lifted: member.is_lifted,
+    });
+    members
+        .filter(|new| {
+            let stored = image.refused_members.get(&new.group, &new.member_id);
+            stored.map_or(!new.is_lifted, |stored| stored != new)
+        })
+        .map(MetadataRecord::MirrorRefusedMember)
+        .collect()
 }
 
 /// The records for what a broker last knew of the source. A report that a start has overtaken is

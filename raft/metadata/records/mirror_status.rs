@@ -61,6 +61,20 @@ pub struct MirrorLeftBehind {
     pub left: LeftBehind,
 }
 
+/// A consumer's refusal, which lasts until its group moves again. Needs level 3.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorRefusedMember {
+    pub mirror: MirrorName,
+    pub group: String,
+    pub member_id: String,
+    /// The number of the group's last move before it.
+    pub move_number: i32,
+    /// The first of the consumer's topics.
+    pub topic_id: TopicId,
+    /// Whether the consumer has joined since, which ends its refusal for good.
+    pub is_lifted: bool,
+}
+
 /// The patterns that stops have removed from `mirror.topics.include`, and that no start has added
 /// again. They let a failback from any machine restore the discovery of topics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -47,6 +47,7 @@ numbered!(MetadataRecord {
     81 => MirrorOffsetsCopied(record),
     85 => MirrorGroupMove(record),
     86 => MirrorLeftBehind(record),
+    87 => MirrorRefusedMember(record),
     82 => MirrorDenial(record),
     83 => KeptDenials(record),
     88 => MirrorPolicyChange(record),

@@ -116,6 +116,14 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             is_to_destination: true,
         }),
         left_behind(&mirror, topic_id),
+        MetadataRecord::MirrorRefusedMember(MirrorRefusedMember {
+            mirror: mirror.clone(),
+            group: "g".to_owned(),
+            member_id: "c".to_owned(),
+            move_number: 1,
+            topic_id,
+            is_lifted: false,
+        }),
         MetadataRecord::MirrorTopicLoss(MirrorTopicLoss { topic_id, loss: 3 }),
         MetadataRecord::MirrorPolicyChange(MirrorPolicyChange {
             topic_id,

@@ -66,6 +66,7 @@ pub(super) fn record(image: &MetadataImage, record: &MetadataRecord) -> String {
         MetadataRecord::MirrorOffsetsCopied(r) => format!("{r:?}"),
         MetadataRecord::MirrorHold(r) => format!("{r:?}"),
         MetadataRecord::MirrorGroupMove(r) => format!("{r:?}"),
+        MetadataRecord::MirrorRefusedMember(r) => format!("{r:?}"),
         MetadataRecord::MirrorLeftBehind(r) => format!("{r:?}"),
         MetadataRecord::MirrorClientsRedirected(r) => format!("{r:?}"),
         MetadataRecord::MirrorSourceClusterId(r) => {

@@ -18,9 +18,9 @@ use protocol::messages::offset_delete_request::{
 };
 use protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
 use protocol::messages::{
-    AlterShareGroupOffsetsRequest, DescribeMirrorDetailsRequest, DescribeShareGroupOffsetsRequest,
-    JoinGroupRequest, MoveMirrorGroupsRequest, OffsetDeleteRequest, ShareFetchRequest,
-    ShareGroupHeartbeatRequest,
+    AlterShareGroupOffsetsRequest, DeleteMirrorRequest, DescribeMirrorDetailsRequest,
+    DescribeShareGroupOffsetsRequest, JoinGroupRequest, MoveMirrorGroupsRequest,
+    OffsetDeleteRequest, ShareFetchRequest, ShareGroupHeartbeatRequest,
 };
 use tokio::time::sleep;
 
@@ -261,6 +261,11 @@ fn trial_stays_refused_by_a_new_coordinator_until_its_group_moves() {
 
         move_here(standby, GROUP).await;
         // A consumer then asks for a new id.
+        assert_eq!(join(standby, &trial).await.0, ErrorCode::UnknownMemberId);
+
+        let request = DeleteMirrorRequest { mirror_name: MIRROR.into() };
+        let delete = async || accepted(standby.call_any(request.clone()).await?.error_code);
+        retry("the mirror's deletion", delete).await;
         assert_eq!(join(standby, &trial).await.0, ErrorCode::UnknownMemberId);
     });
 }

@@ -2,23 +2,25 @@
 //! otherwise process records and then fail to commit them, which stalls or kills most clients.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use mirror::offset_ownership::{Applicant, Ruling, rule_on_join};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicIdPartition};
-use raft::{MetadataImage, MirrorName};
-use uuid::Uuid;
+use protocol::messages::RecordMirrorStatusRequest;
+use protocol::messages::record_mirror_status_request::RefusedMember;
+use raft::MetadataImage;
 
 use super::{Requester, partitions_of, register_consumer, remove_member};
 use crate::api::groups::GroupError;
+use crate::host::Host;
 use crate::host::copied_groups::{ConsumerId, JoinObjection};
+use crate::mirrors::history;
 use crate::request::context::RequestContext;
 
 /// For how long a consumer goes on waiting after the source has returned, or a drain has ended. A
 /// source that is failing often comes back for a moment.
 const WAIT_TIMEOUT_MS: i64 = 60_000;
-
-const REFUSED_PREFIX: &str = "refused-";
 
 const REFUSAL_MESSAGE: &str = "This group belongs to the source of a mirror. Use another \
     group.id for a trial, or move the group with kafka-mirrors --stop --groups. If its topics \
@@ -54,9 +56,10 @@ pub(in crate::api::groups) fn may_object(
     member_id: &str,
 ) -> bool {
     let host = &context.broker.host;
-    host.copied_groups.is_selected(&host.image(), group)
+    let image = host.image();
+    host.copied_groups.is_selected(&image, group)
         || host.copied_groups.has_join_objections()
-        || member_id.starts_with(REFUSED_PREFIX)
+        || image.refused_members.get(group, member_id).is_some()
 }
 
 /// Checks a join. Most name no topic that has ever been mirrored, and cost no more than that.
@@ -73,7 +76,14 @@ pub(in crate::api::groups) async fn check(
         return Ok(());
     }
 
-    match Box::pin(rule(context, &join)).await? {
+    let ruling = Box::pin(rule(context, &join)).await?;
+    match ruling {
+        Ruling::Accept => Box::pin(lift_refusal(&context.broker.host, &join)).await,
+        Ruling::Refuse => Box::pin(store_refusal(&context.broker.host, &join)).await,
+        Ruling::Retry => {}
+    }
+
+    match ruling {
         Ruling::Accept => Ok(()),
         Ruling::Retry | Ruling::Refuse if join.kind == JoinKind::Heartbeat => {
             Box::pin(remove_member(context, join.group, join.member_id)).await?;
@@ -97,11 +107,9 @@ async fn rule(context: &RequestContext, join: &Join<'_>) -> Result<Ruling, Error
 
     let partitions = partitions_of(&image, join.topics.iter().map(String::as_str));
     let topics: BTreeSet<TopicId> = partitions.iter().map(|id| id.topic_id).collect();
-    let earlier = copied_groups.join_objection(&image, join.group, &consumer).or_else(|| {
-        let refusal = refusal_in(&image, join.member_id)?;
-        let applies = copied_groups.still_applies(&image, join.group, &refusal);
-        applies.then(|| (host.clock.now(), refusal))
-    });
+    let earlier = copied_groups
+        .join_objection(&image, join.group, &consumer)
+        .or_else(|| Some((host.clock.now(), stored_refusal(host, join)?)));
     let earlier = earlier.filter(|(_, objection)| !objection.topics.is_disjoint(&topics));
     let applicant = match &earlier {
         Some((_, objection)) if objection.ruling == Ruling::Refuse => Applicant::Refused,
@@ -155,33 +163,73 @@ fn is_shown_by_source(context: &RequestContext, group: &str, topic: TopicId) -> 
     last.is_none_or(|(_, judgement)| judgement.is_shown)
 }
 
-/// The member id for a classic consumer whose connection was refused. The consumer repeats it in
-/// each join, so it carries the refusal to any later coordinator: it names one of the topics, and
-/// the number of the group's last move.
-pub(in crate::api::groups) fn refused_member_id(
-    context: &RequestContext,
-    group: &str,
-    fresh_id: Uuid,
-) -> String {
+/// Extends the refusal of a connection to a member id. A classic consumer that is given this id is
+/// recognised after it has reconnected.
+pub(in crate::api::groups) fn refuse_member_id(context: &RequestContext, group: &str, id: &str) {
     let host = &context.broker.host;
     let refusal = register_consumer(context)
         .and_then(|consumer| host.copied_groups.join_objection(&host.image(), group, &consumer));
-    let cause = refusal.and_then(|(_, objection)| {
-        Some(format!("{}.{}.", objection.topics.first()?.0, objection.move_number))
-    });
-    format!("{REFUSED_PREFIX}{}{fresh_id}", cause.unwrap_or_default())
+    let objection = refusal.map(|(_, objection)| objection);
+    let member = ConsumerId::Member(id.to_owned());
+    host.copied_groups.record_join(group, &member, objection, host.clock.now());
 }
 
-/// The refusal in a member id from [`refused_member_id`].
-fn refusal_in(image: &MetadataImage, member_id: &str) -> Option<JoinObjection> {
-    let mut parts = member_id.strip_prefix(REFUSED_PREFIX)?.split('.');
-    let topic = TopicId(Uuid::parse_str(parts.next()?).ok()?);
-    let move_number = parts.next()?.parse().ok()?;
-    let member = image.topics.by_id(topic)?.mirror.as_ref();
-    // A refusal outlasts its mirror.
-    let mirror = member.map_or_else(|| MirrorName::from(""), |member| member.mirror.clone());
-    let topics = BTreeSet::from([topic]);
-    Some(JoinObjection { ruling: Ruling::Refuse, topics, mirror, move_number })
+/// The refusal of a member that any coordinator has stored, unless its group has moved since.
+fn stored_refusal(host: &Host, join: &Join<'_>) -> Option<JoinObjection> {
+    let image = host.image();
+    let stored = image.refused_members.get(join.group, join.member_id)?;
+    let refusal = JoinObjection {
+        ruling: Ruling::Refuse,
+        topics: BTreeSet::from([stored.topic_id]),
+        mirror: stored.mirror.clone(),
+        move_number: stored.move_number,
+    };
+    host.copied_groups.still_applies(&image, join.group, &refusal).then_some(refusal)
+}
+
+/// Has the controller store a member's refusal. If that fails, its next join tries again.
+async fn store_refusal(host: &Arc<Host>, join: &Join<'_>) {
+    let image = host.image();
+    if !image.has_mirror_ownership_formats() || stored_refusal(host, join).is_some() {
+        return;
+    }
+    let member = ConsumerId::Member(join.member_id.to_owned());
+    if let Some((_, refusal)) = host.copied_groups.join_objection(&image, join.group, &member)
+        && let Some(topic) = refusal.topics.first()
+    {
+        let refused_members = vec![RefusedMember {
+            group: join.group.to_owned(),
+            member_id: join.member_id.to_owned(),
+            move_number: refusal.move_number,
+            topic_id: topic.0,
+            is_lifted: false,
+        }];
+        let mirror = refusal.mirror.to_string();
+        let status = RecordMirrorStatusRequest { mirror, refused_members, ..Default::default() };
+        history::record_status(host, status).await;
+    }
+}
+
+/// Erases the refusal of a member whose group has moved. It would otherwise count again once the
+/// mirror is deleted.
+async fn lift_refusal(host: &Arc<Host>, join: &Join<'_>) {
+    let image = host.image();
+    let Some(stored) = image.refused_members.get(join.group, join.member_id) else { return };
+    if stored_refusal(host, join).is_some() {
+        return;
+    }
+
+    let member = ConsumerId::Member(stored.member_id.clone());
+    host.copied_groups.record_join(join.group, &member, None, host.clock.now());
+    let refused_members = vec![RefusedMember {
+        group: stored.group.clone(),
+        member_id: stored.member_id.clone(),
+        is_lifted: true,
+        ..Default::default()
+    }];
+    let mirror = stored.mirror.to_string();
+    let status = RecordMirrorStatusRequest { mirror, refused_members, ..Default::default() };
+    history::record_status(host, status).await;
 }
 
 fn are_all_copies(image: &MetadataImage, partitions: &[TopicIdPartition]) -> bool {
