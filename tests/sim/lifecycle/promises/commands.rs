@@ -150,9 +150,13 @@ impl<'a> Run<'a> {
             _ => false,
         };
         [self.event.before, self.event.after].into_iter().any(|view| {
-            view.on(self.cluster).any(|(partition, standby)| {
-                let kafka = view.get(self.cluster.source(), partition);
-                kafka.is_some_and(|kafka| differs(standby, kafka))
+            view.on(self.cluster.source()).any(|(partition, kafka)| {
+                let Some(standby) = view.get(self.cluster, partition) else {
+                    // A topic that the standby has deleted counts among the records.
+                    let topic = (self.cluster, partition.topic());
+                    return subject == "records" && self.ledger.deleted_topics.contains(&topic);
+                };
+                differs(standby, kafka)
             })
         })
     }
