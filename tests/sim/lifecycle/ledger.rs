@@ -273,6 +273,9 @@ impl Ledger {
     fn note_deletions(&mut self, event: &Event<'_>) {
         match *event.step {
             HistoryStep::DeleteRecords(cluster, partition, _) => {
+                let is_forwarded = event.before.forwards(cluster)
+                    && event.before.get(cluster, partition).is_some_and(|view| view.is_copy());
+                let cluster = if is_forwarded { cluster.source() } else { cluster };
                 let Some(view) = event.before.get(cluster, partition) else { return };
                 let start = event.after.get(cluster, partition).map_or(0, |view| view.log.start);
                 // That includes records that only a copy still has at those offsets.
