@@ -15,8 +15,13 @@ const EMBEDDED_ENTRIES_MAX: usize = 1_000_000;
 
 /// Decodes what classic consumers exchange: a version, then fields. Newer versions only add some.
 pub(super) fn parse<M: Message>(bytes: &Bytes) -> Option<M> {
+    parse_up_to(bytes, *M::VERSIONS.end())
+}
+
+/// Decodes only the fields that `version_max` has.
+fn parse_up_to<M: Message>(bytes: &Bytes, version_max: i16) -> Option<M> {
     let (version, fields) = record_form::split(bytes);
-    let version = Some(version.min(*M::VERSIONS.end())).filter(|version| *version >= 0)?;
+    let version = Some(version.min(version_max)).filter(|version| *version >= 0)?;
     M::decode(&mut Reader::new(fields).with_entries_max(EMBEDDED_ENTRIES_MAX), version).ok()
 }
 
@@ -28,6 +33,8 @@ pub(super) fn parse_subscription(bytes: &Bytes) -> Option<ConsumerProtocolSubscr
 #[must_use]
 pub fn topics_of_join(request: &JoinGroupRequest) -> Vec<String> {
     let protocol = request.protocols.first().filter(|_| request.protocol_type == PROTOCOL_TYPE);
-    let subscription = protocol.and_then(|protocol| parse_subscription(&protocol.metadata));
+    // kafka-go declares version 1, but sends only the fields of version 0.
+    let subscription: Option<ConsumerProtocolSubscription> =
+        protocol.and_then(|protocol| parse_up_to(&protocol.metadata, 0));
     subscription.map(|subscription| subscription.topics).unwrap_or_default()
 }
