@@ -48,6 +48,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// this only bounds what a bug would leave behind.
 const REBALANCE_SLACK: Duration = Duration::from_secs(60);
 
+/// The time between the joins of a classic consumer that waits for a mirror's stop.
+const JOIN_RETRY_PAUSE: Duration = Duration::from_millis(500);
+
 /// Timeout for a sync, which does not know the rebalance timeout: it can be of any length.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -155,9 +158,8 @@ fn client_identity(context: &RequestContext) -> ClientIdentity {
 pub async fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGroupResponse {
     let group_id = request.group_id.clone();
     let mut member_id = request.member_id.clone();
-    let takes_member_id = member_id.is_empty()
-        && request.group_instance_id.is_none()
-        && context.version >= MEMBER_ID_REQUIRED_VERSION;
+    let can_start_over = member_id.is_empty() && context.version >= MEMBER_ID_REQUIRED_VERSION;
+    let takes_member_id = can_start_over && request.group_instance_id.is_none();
     let timeout_ms = request.rebalance_timeout_ms.max(request.session_timeout_ms).max(0);
     let rebalance_timeout = Duration::from_millis(u64::from(timeout_ms.unsigned_abs()));
     let delay = context.broker.host.config.groups.initial_rebalance_delay;
@@ -179,6 +181,12 @@ pub async fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGr
             member_id = format!("refused-{fresh_id}");
             joins::refuse_member_id(context, &group_id, &member_id);
             Err(ErrorCode::MemberIdRequired)
+        }
+        // Some clients give up after a few retriable errors, but join again at once after this
+        // one. It takes nothing from a consumer that has no id yet.
+        Err(error) if error.code == Ruling::Retry.code() && can_start_over => {
+            tokio::time::sleep(JOIN_RETRY_PAUSE).await;
+            Err(ErrorCode::UnknownMemberId)
         }
         Err(error) => Err(error.code),
     };

@@ -34,8 +34,6 @@ KINDS = {
 CONSUMERS = [library for library in KINDS if library != "streams"]
 JOINS = "JoinGroup,ConsumerGroupHeartbeat,StreamsGroupHeartbeat"
 REFUSAL = re.compile(r"(?i)group.?authorization")
-# With the classic protocol, franz-go says this when its retries run out, and then begins anew.
-STILL_WAITING = "failed: unable to join group session: COORDINATOR_LOAD_IN_PROGRESS"
 # What a client may need for its backoff, its join and its first fetch, on a busy machine.
 RESUMPTION_SECONDS = 20
 
@@ -104,8 +102,8 @@ class Application:
 
     def failed(self):
         """The groups whose member has ended, or has shown an error to its application."""
-        return [group for group, member in self.members.items() if not member.alive()
-                or re.search(r"failed:|Exception", member.logged().replace(STILL_WAITING, ""))]
+        return [group for group, member in self.members.items()
+                if not member.alive() or re.search(r"failed:|Exception", member.logged())]
 
     @contextlib.contextmanager
     def running(self, logs):

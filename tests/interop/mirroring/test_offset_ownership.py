@@ -4,6 +4,7 @@ Each topic has 100 records in each partition, and a copied group begins at offse
 """
 
 import contextlib
+import re
 import signal
 import subprocess
 import sys
@@ -627,8 +628,9 @@ def test_no_client_hangs_when_refused_or_dies_during_an_outage(primary, single, 
         moved = {group: started.enter_context(running(command))
                  for group, command in commands.items()}
         # Longer than the retries of any library, and than the interval of its commits.
-        time.sleep(30)
+        time.sleep(50)
         assert [group for group, consumer in moved.items() if not consumer.alive()] == []
+        assert not any(re.search(r"(?m)^read \d", it.logged()) for it in moved.values())
         assert all(mirror.offsets(group) == {0: 10} for group in moved)
 
         mirror.run("--stop", "--wait")

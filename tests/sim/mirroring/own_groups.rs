@@ -222,9 +222,9 @@ fn clash_of_a_moved_group_outlasts_restarts_until_a_move_settles_it() {
 
 /// Joins [`GROUP`] as a classic consumer, and returns the code and the member id of the response.
 async fn join(site: &Site, member_id: &str) -> (ErrorCode, String) {
-    // Version 0 of a subscription: one topic, and no user data.
+    // One topic and no user data, as kafka-go sends them: version 1, without its owned partitions.
     let mut subscription = BytesMut::new();
-    subscription.put_i16(0);
+    subscription.put_i16(1);
     subscription.put_i32(1);
     subscription.put_i16(TOPIC.len().try_into().unwrap());
     subscription.put_slice(TOPIC.as_bytes());
@@ -245,6 +245,23 @@ async fn join(site: &Site, member_id: &str) -> (ErrorCode, String) {
         if code.is_retriable() { Err(format!("{code:?}")) } else { Ok((code, response.member_id)) }
     })
     .await
+}
+
+#[test]
+fn classic_consumer_is_made_to_join_again_and_again_during_an_outage() {
+    run(false, async |Pair { standby, .. }: &mut Pair| {
+        standby.cluster.to_source.cut();
+        sleep(COPIES).await;
+        for _ in 0..3 {
+            assert_eq!(join(standby, "").await, (ErrorCode::UnknownMemberId, String::new()));
+        }
+
+        standby.stop().await;
+        standby.wait_for("STOPPED", |row| row.state == "STOPPED").await;
+        let (code, member_id) = join(standby, "").await;
+        assert_eq!(code, ErrorCode::MemberIdRequired);
+        assert_eq!(join(standby, &member_id).await.0, ErrorCode::None);
+    });
 }
 
 #[test]

@@ -3,6 +3,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"os"
@@ -38,6 +39,10 @@ func withKafkaGo(running context.Context, brokers []string, group, topic string)
 
 	for {
 		record, err := reader.ReadMessage(running)
+		// It reports every third join that fails, whatever the error, and then tries again.
+		if errors.Is(err, kafka.GroupLoadInProgress) {
+			continue
+		}
 		if err != nil {
 			return err
 		}
