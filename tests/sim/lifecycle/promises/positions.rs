@@ -25,6 +25,8 @@ pub struct Positions {
     finished: BTreeMap<Group, BTreeSet<RecordId>>,
     /// The commits that must stay until their groups commit again, or are handed over.
     claims: BTreeMap<(Cluster, Group, Partition), Claim>,
+    /// The forwarded commits that have timed out, and can still reach their source.
+    in_doubt: BTreeSet<(Cluster, Group, Partition, i64)>,
     /// The clusters whose source is sure to say which groups it has.
     answered: BTreeSet<Cluster>,
     /// Whether a failback has begun, and has been neither completed nor cancelled.
@@ -109,6 +111,9 @@ impl Positions {
                 || keeper != cluster
             {
                 self.claims.remove(&(keeper, group, partition));
+            }
+            if keeper != cluster && answer.is_retriable() {
+                self.in_doubt.insert((keeper, group, partition, offset));
             }
             return;
         }
@@ -238,6 +243,11 @@ impl Positions {
             let found = view.position(group);
             if found == Some(claim.offset.max(view.log.start)) {
                 return true;
+            }
+            if let Some(&stored) = view.offsets.get(&group)
+                && self.in_doubt.remove(&(cluster, group, partition, stored))
+            {
+                return false;
             }
             let kind = match claim.circumstance {
                 Circumstance::Stopped => "positions/overwritten-after-stop",

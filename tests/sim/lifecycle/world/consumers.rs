@@ -81,6 +81,8 @@ impl Consumers {
 
     pub async fn poll_trial(&mut self, venue: &Venue, partition: Partition) -> Outcome {
         let view = observe::cluster(venue).await;
+        let writes = view.mirror.as_ref().and_then(|settings| settings.get("mirror.writes"));
+        let forwards = writes.is_some_and(|writes| writes == "forward");
         let Some(view) = view.partitions.get(&partition) else { return missing_topic() };
         // Without the source's offset, nothing tells a trial from a group that runs here.
         if self.trial.is_none() && !(view.is_copy() && view.offsets.contains_key(&Group::Billing))
@@ -103,8 +105,9 @@ impl Consumers {
             let position = *trial.position.get_or_insert(read_to);
             let member = Some(&trial.member);
             let answer = commit(venue, Group::Billing, partition, position, member).await;
-            // One that was never refused is the group itself, which has moved.
-            let is_real = is_first && !trial.member.was_refused && answer == ErrorCode::None;
+            // One that was never refused is the group itself, which has moved or is forwarded.
+            let may_hold = answer == ErrorCode::None || (forwards && answer.is_retriable());
+            let is_real = is_first && !trial.member.was_refused && may_hold;
             outcome = Outcome::Consumed(Consumption {
                 group: Group::Billing,
                 partition,
