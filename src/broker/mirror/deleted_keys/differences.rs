@@ -75,8 +75,7 @@ impl Differences {
         };
         // A tombstone differs only if it was aborted or lost there, which an older value shows.
         let has_value_there = theirs.newest.is_some_and(|record| !record.is_tombstone);
-        let may_be_void = newest.producer.is_some() || self.reference == Reference::DoubtedSource;
-        if newest.is_tombstone && !(may_be_void && has_value_there) {
+        if newest.is_tombstone && !has_value_there {
             return Ok(());
         }
 

@@ -168,6 +168,7 @@ fn only_the_records_of_deleted_keys_are_removed() {
         ("more missing keys than holes", "abc.d", "..c.d", Lost(0)),
         ("a hole only before the missing key", "a.bc", "a..c", Lost(2)),
         ("another record at an offset", "ab.c", "ax.c", Lost(1)),
+        ("a tombstone that the source has lost", "abcAce", "ab..ce", Lost(3)),
     ];
 
     for (name, own, other, expected) in cases {
