@@ -140,8 +140,8 @@ async fn copy(context: &MirrorContext, before: &MetadataImage, waiting: NewTopic
 /// Names in the request the groups that have moved without a command, if their ACLs would change.
 ///
 /// # Errors
-/// Their coordinators do not respond, and the source has deleted ACLs of groups. The request then
-/// keeps those, and still makes all other changes.
+/// Their coordinators do not respond, and the source has deleted ACLs of groups, or added denials.
+/// The request then leaves those for later, and still makes all other changes.
 async fn spare_moved_groups(
     context: &MirrorContext,
     theirs: &BTreeSet<Acl>,
@@ -157,10 +157,16 @@ async fn spare_moved_groups(
     let added = theirs.iter().filter(|acl| may_change(acl) && !image.acls.contains(acl));
     let changing: Vec<Acl> = added.chain(&deleted).cloned().collect();
 
+    let is_permission = |acl: &Acl| acl.permission == Permission::Allow;
     match owners::moved_by_commit(context, &changing).await {
         Ok(groups) => request.moved_groups = groups,
-        Err(_) if deleted.is_empty() => {}
+        Err(_) if deleted.is_empty() && changing.iter().all(is_permission) => {}
         Err(error) => {
+            // A permission must not arrive without the denial that limits it.
+            if changing.iter().any(|acl| !is_permission(acl) && !deleted.contains(acl)) {
+                let is_new = |acl: Acl| changing.contains(&acl);
+                request.acls.retain(|acl| !Acl::try_from(acl).is_ok_and(is_new));
+            }
             request.acls.extend(deleted.into_iter().map(SourceAcl::from));
             return Err(error);
         }
