@@ -154,8 +154,9 @@ fn sentence(change: &StandbyDifference) -> String {
             format!("Only the standby has the user {user}.")
         }
         StandbyDifference::TopicOnlyAtSource(topic) => format!(
-            "The topic {topic} was deleted on the standby. Delete it on Kafka too, or add it to \
-             mirror.topics.exclude."
+            "The standby's copy of {topic} was deleted, perhaps before the failover. To keep the \
+             topic on Kafka, add it to mirror.topics.exclude. Delete it there only if nobody \
+             needs it."
         ),
         StandbyDifference::AclOnlyOnStandby(acl) => {
             format!("Only the standby has {}.", summary(acl))
