@@ -241,8 +241,8 @@ struct Drain {
     written: BTreeMap<(String, i32), Instant>,
     /// When each group was last seen to commit or have members.
     used: BTreeMap<String, Instant>,
-    /// When a log start was last seen to move.
-    deleted_at: Option<Instant>,
+    /// Since when each partition has not followed a deletion at the source.
+    undeleted: BTreeMap<(String, i32), Instant>,
 }
 
 impl Drain {
@@ -260,6 +260,7 @@ impl Drain {
             return errors.chain(lagging_followers(status)).collect();
         }
         let first_at = self.record_changes(status, received);
+        self.record_deletions(status, rows, received);
         let stopped = stopped_topics(rows);
         let running = || rows.iter().filter(|row| !stopped.contains(row.topic.as_str()));
         self.periods.update(running());
@@ -274,9 +275,10 @@ impl Drain {
                 written_at.is_some_and(|time| is_recent(*time, period(row)))
             }
         };
-        let awaits_deletions = is_recent(self.deleted_at.unwrap_or(first_at), DELETION_WAIT_MAX);
         let mut active = active_partitions(status, rows, |at_source, at_destination| {
-            let is_behind = awaits_deletions && has_unfetched_deletion(at_source, at_destination);
+            let key = (at_destination.topic.clone(), at_destination.partition);
+            let since = self.undeleted.get(&key);
+            let is_behind = since.is_some_and(|time| is_recent(*time, DELETION_WAIT_MAX));
             let activity = match &at_destination.forwarding {
                 Some(_) if is_written(at_destination) => Some(PartitionActivity::WrittenDirectly),
                 Some(forwarding) if is_within(forwarding.observed_ms, period(at_destination)) => {
@@ -332,8 +334,23 @@ impl Drain {
         notes
     }
 
-    /// Records the writes, deletions and commits since the previous response. Returns the time at
-    /// which the first response arrived.
+    /// Notes which partitions have yet to follow a deletion at the source.
+    fn record_deletions(&mut self, status: &SourceStatus, rows: &[PartitionRow], now: Instant) {
+        let rows: BTreeMap<_, _> =
+            rows.iter().map(|row| ((row.topic.as_str(), row.partition), row)).collect();
+        let earlier = std::mem::take(&mut self.undeleted);
+        for at_source in &status.partitions {
+            let row = rows.get(&(at_source.topic_name.as_str(), at_source.partition_index));
+            if let Some(row) = row.filter(|row| has_unfetched_deletion(at_source, row)) {
+                let key = (row.topic.clone(), row.partition);
+                let since = earlier.get(&key).copied().unwrap_or(now);
+                self.undeleted.insert(key, since);
+            }
+        }
+    }
+
+    /// Records the writes and commits since the previous response. Returns the time at which the
+    /// first response arrived.
     fn record_changes(&mut self, status: &SourceStatus, now: Instant) -> Instant {
         let (last, first_at) = self.last.take().unwrap_or_else(|| (status.clone(), now));
         let before = ends(&last);
@@ -341,9 +358,6 @@ impl Drain {
             if before.get(&key) != Some(&end) {
                 self.written.insert((key.0.to_owned(), key.1), now);
             }
-        }
-        if start_sum(status) != start_sum(&last) {
-            self.deleted_at = Some(now);
         }
         let before: BTreeMap<_, _> =
             last.groups.iter().map(|group| (&group.group_id, group)).collect();
@@ -445,10 +459,6 @@ fn copy_activity(
     source_activity(at_source)
         .or((at_destination.destination.high_watermark != Some(at_source.high_watermark))
             .then_some(PartitionActivity::Behind))
-}
-
-fn start_sum(status: &SourceStatus) -> i128 {
-    status.partitions.iter().map(|partition| i128::from(partition.log_start_offset)).sum()
 }
 
 /// Whether the source has deleted records that the copy has neither deleted nor noted as delayed.
