@@ -34,6 +34,8 @@ pub fn overview(report: &StopSummary, clusters: Clusters) -> String {
         format!("It lacks {records} of {source}, in {}.", some_of(&lacking))
     } else if report.may_reuse_offsets() {
         format!("It may lack the newest records of {source}.")
+    } else if report.description.rows.iter().any(|row| row.destination.gaps.is_some()) {
+        format!("It lacks records that {source} deleted before they were copied.")
     } else if report.is_complete() {
         "No record is missing.".to_owned()
     } else {

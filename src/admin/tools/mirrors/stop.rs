@@ -85,7 +85,8 @@ pub(super) async fn run(
         }
         (StopMode::UntilStopped | StopMode::Drain { .. }, Some(report)) if !is_json => {
             let mut text = fit(&opening.join("\n"), terminal_width());
-            if verbosity == Verbosity::Verbose {
+            // A repeated stop can no longer count what a running source had more.
+            if verbosity == Verbosity::Verbose || report.source_has_more() {
                 text += &table(wording::report::table(report), &[0], terminal_width());
             }
             text
