@@ -116,7 +116,8 @@ pub struct Context {
     /// The newest row known to be durable.
     pub row: StoredState,
     /// Whether the records that a diverged source lacks may be truncated. It is not stored, and
-    /// holds for one comparison: consent must never cover a later loss.
+    /// holds for one comparison and the second copy that may follow it: consent must never cover a
+    /// later loss.
     may_discard: bool,
     /// Whether the logs were compared because of a divergence, and no fetch has succeeded since.
     was_compared_again: bool,

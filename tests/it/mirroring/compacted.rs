@@ -216,14 +216,7 @@ async fn outdated_copy_with_records_that_the_source_lost_is_not_emptied() {
     copy.wait_for_copy("t", &records(&[0, 5, 7, 10, 15])).await;
     let request =
         StartMirroringRequest { discard_local_records: true, ..start(MIRROR, "t").into() };
-    copy.call(1, request.clone()).await;
-    // That consent was for the lost record. Copying the log again needs its own.
-    eventually("the copy is found outdated", async || {
-        let row = copy.wait_for_mirror_state("t", 0, "FAILED").await;
-        row.reason.map(Problem::decode) == Some(Problem::CopyOutdated)
-    })
-    .await;
-    copy.wait_for_copy("t", &records(&[0, 5, 7, 10])).await;
+    // The consent for the lost record also covers the second copy that this loss needs.
     copy.call(1, request).await;
     copy.wait_for_copy("t", &records(&[0, 3, 5, 7, 10, 60])).await;
     copy.cluster.stop().await;

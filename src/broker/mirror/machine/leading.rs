@@ -239,7 +239,8 @@ fn begin(context: Box<Context>) -> TransitionOutcome {
 }
 
 /// Starts the transition to PREPARING.
-pub(super) fn prepare(context: Box<Context>) -> TransitionOutcome {
+pub(super) fn prepare(mut context: Box<Context>) -> TransitionOutcome {
+    context.may_discard = false;
     let row = StoredState {
         attempt: 0,
         has_diverged: false,

@@ -58,8 +58,12 @@ impl MirroringStep {
 }
 
 pub(super) fn enter(mut context: Box<Context>) -> TransitionOutcome {
-    // The consent that ended a failure holds until the fetcher has checked the source again.
-    context.may_discard &= context.row.previous == MirroringState::Failed;
+    // The consent that ended a failure holds until the fetcher has checked the source again, which
+    // may show that the same loss needs a second copy. Another divergence ends the consent.
+    context.may_discard &= matches!(
+        context.row.previous,
+        MirroringState::Failed | MirroringState::Preparing | MirroringState::EpochFencing
+    );
     let attempt = context.row.attempt;
     start_step(context, MirroringStep::INITIAL, attempt)
 }
