@@ -13,10 +13,11 @@ use mirror::key_fate::Outcome;
 use mirror::problem::Problem;
 use mirror::truncation::CommonPrefix;
 use protocol::ids::Offset;
-use raft::MirrorName;
+use protocol::messages::record_mirror_events_request::PartitionEvent;
+use raft::{MirrorEventKind, MirrorName, PartitionImage};
 use storage::ReadView;
 
-use super::holes::{Holes, source_may_compact};
+use super::holes::{self, Holes, source_may_compact};
 use super::own_keys::{read_own, sort_space};
 use super::services::{MirrorServices, SourcePartition, read_patiently};
 use crate::host::Host;
@@ -53,7 +54,24 @@ impl DoubtedKeys {
             let recorded = self.holes.suspect(&self.host, self.source.id(), None).await;
             recorded.map_err(Problem::other).map_err(failure)?;
         }
+        if let Some(offset) = lost_key {
+            self.record_loss(offset).await.map_err(failure)?;
+        }
         Ok(CommonPrefix { lost_key, ..prefix })
+    }
+
+    /// A stop ends the failure. After the next start, the repair must not take these keys for
+    /// deleted ones. Before level 2, it removes none.
+    async fn record_loss(&self, offset: Offset) -> Result<(), Problem> {
+        if !self.host.image().has_mirror_protection_formats() {
+            return Ok(());
+        }
+
+        let id = self.source.id();
+        let event = MirrorEventKind::KeysLost.event(id, self.host.clock.wall_time());
+        let event = PartitionEvent { offset: offset.0, ..event };
+        let is_stored = |partition: &PartitionImage| partition.key_repair.lost.is_some();
+        holes::record(&self.host, id, event, is_stored).await.map_err(Problem::other)
     }
 
     async fn find_lost(&self) -> Result<Option<Offset>, Problem> {

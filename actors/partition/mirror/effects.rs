@@ -28,7 +28,7 @@ pub(in crate::partition) fn execute(
     tracing::trace!(partition = %runner.shared.id(), ?effect, "mirror effect");
     match effect {
         MirrorEffect::ReadState => runner.read_state(),
-        MirrorEffect::WriteState(row) => runner.write_state(row),
+        MirrorEffect::WriteState(row) => runner.write_state(machine, row),
         MirrorEffect::Announce { from, to, reason } => runner.announce(from, to, reason),
         MirrorEffect::ReadLog => {
             runner.read_log();

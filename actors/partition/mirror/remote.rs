@@ -15,6 +15,7 @@ use raft::{MetadataImage, MirrorDesired, MirrorRole};
 use tokio::time::Instant;
 
 use super::doubted_keys::DoubtedKeys;
+use super::holes::source_may_compact;
 use super::services::StoreError;
 use super::source_repair::SourceRepair;
 use super::{MirrorRunner, own_log, recopy, removal};
@@ -57,7 +58,7 @@ impl MirrorRunner {
         });
     }
 
-    pub(super) fn write_state(&self, mut row: StoredState) {
+    pub(super) fn write_state(&self, machine: &PartitionMirror, mut row: StoredState) {
         if row.state == MirroringState::Stopping {
             crash_point_of("mirror-stop-write-stopping", &self.shared.topic);
         }
@@ -70,15 +71,37 @@ impl MirrorRunner {
         }
         let report = self.reporter();
         let transition = row.transition;
+        let suspicion = self.forgets_loss(machine, &row).then(|| {
+            let host = Arc::clone(&self.host);
+            let holes = Arc::clone(&self.shared.holes);
+            let id = self.shared.id();
+            let uncopied = self.lease.view.log_end()..Offset(i64::MAX);
+            Box::pin(async move { holes.suspect(&host, id, Some(uncopied)).await })
+        });
         let row = StoredState { incarnation: self.incarnation, ..row };
         let written = self.services.write_state(&self.mirror, self.shared.id(), row);
         self.tasks.spawn_background(async move {
+            if let Some(recorded) = suspicion
+                && recorded.await.is_err()
+            {
+                return report(StoreEvent::WriteFailed { transition });
+            }
             report(match written.await {
                 Ok(()) => StoreEvent::Written { transition },
                 Err(StoreError::Fenced) => StoreEvent::Fenced { transition },
                 Err(StoreError::Unavailable) => StoreEvent::WriteFailed { transition },
             });
         });
+    }
+
+    /// Whether `next` starts a compacted copy that was stopped after a loss at its source.
+    /// Compaction may hide that loss by now, so the repair has to compare the keys.
+    fn forgets_loss(&self, machine: &PartitionMirror, next: &StoredState) -> bool {
+        let has_loss =
+            |row: &StoredState| row.state == MirroringState::Stopped && row.has_diverged;
+        next.state == MirroringState::Preparing
+            && machine.row().is_some_and(has_loss)
+            && source_may_compact(self.host.settings().topic(&self.source.topic))
     }
 
     pub(super) fn query_source(&self) {

@@ -259,6 +259,40 @@ fn failed_copy_needs_consent_if_the_source_lacks_a_key() {
     });
 }
 
+async fn stop_and_start(pair: &Pair) {
+    pair.standby.stop().await;
+    pair.row("STOPPED", |row| row.state == "STOPPED").await;
+    pair.standby.start(Start::Keep).await;
+}
+
+#[test]
+fn lost_key_is_remembered_across_a_stop_and_a_start() {
+    run_without_mirror(Disguise::Nothing, async |pair, kafka| {
+        start_after_disguised_loss(pair, kafka, &[3, 4, 6]).await;
+        let lost = Some(Problem::KeysLostAtSource { offset: 5 });
+        pair.row("the lost key", |row| row.reason.as_ref().map(Problem::decode) == lost).await;
+
+        stop_and_start(pair).await;
+        assert_eq!(partition(&pair.standby).key_repair.lost, Some(Offset(5)));
+        wait_for_end(&pair.standby, 9).await;
+        pair.row("the lost key", |row| row.reason.as_ref().map(Problem::decode) == lost).await;
+        assert!(table(&pair.standby.leader(0).await.1).contains_key(&5));
+    });
+}
+
+#[test]
+fn start_of_a_copy_that_was_stopped_after_a_loss_suspects_its_keys() {
+    run_without_mirror(Disguise::Nothing, async |pair, kafka| {
+        copy_keys(pair, &[3, 4, 6]).await;
+        reconnect_without_last_epoch(pair, kafka, 3).await;
+        pair.row("FAILED", |row| row.state == "FAILED" && row.attempt < 0).await;
+
+        stop_and_start(pair).await;
+        pair.row("the refused start", |row| row.state == "FAILED").await;
+        assert!(partition(&pair.standby).history.may_lack_tombstones);
+    });
+}
+
 #[test]
 fn outdated_leader_epochs_of_an_old_kafka_do_not_stop_the_copy() {
     run(Disguise::StaleEpochs, async |pair, _| assert_eq!(pair.converge().await.len(), 6));
