@@ -15,6 +15,7 @@ use operations::outcome::{RecordedChange, TopicsOutcome};
 use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use operations::rows::PartitionRow;
 use operations::selection::unmatched;
+use operations::start::lost_keys;
 
 use crate::requests::binding;
 
@@ -32,6 +33,8 @@ pub struct DropPlan {
     pub copies: BTreeMap<String, Count>,
     /// The topics to truncate, with the number of records that only the standby has.
     pub tails: BTreeMap<String, Count>,
+    /// The topics in `tails` that keep keys which the source has lost, and what else they need.
+    pub lost_keys: BTreeMap<String, Problem>,
     /// The topics in `tails` whose restore has begun.
     pub frozen: BTreeSet<String>,
     /// The names and patterns that select no topic of which the source has lost anything.
@@ -78,6 +81,9 @@ impl DropPlan {
         } else if partitions[0].loss.is_some_and(TopicLoss::is_gone) {
             self.copies.insert(topic, partitions.iter().map(offset_count).sum());
         } else {
+            if let Some(loss) = lost_keys(partitions, &topic) {
+                self.lost_keys.insert(topic.clone(), loss.clone());
+            }
             self.tails.insert(topic, partitions.iter().map(lost_records).sum());
         }
     }

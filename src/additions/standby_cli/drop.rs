@@ -77,7 +77,12 @@ async fn drop_lost(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
         let error = dialog.record_errors([StandbyNotice::DropPending]);
         return Err(Halt::failed(&[error, see_status]));
     }
-    dialog.say("The standby has dropped the data.");
+    if plan.lost_keys.is_empty() {
+        dialog.say("The standby has dropped the data.");
+    } else {
+        dialog.say("The standby follows Kafka again, but it still has keys that Kafka has lost:");
+        dialog.say_all(plan.lost_keys.iter().map(|(topic, loss)| format!("  {topic}: {loss}")));
+    }
     if plan.has_recreated_topics {
         dialog.say(
             "It will begin to copy Kafka's new topics of the same names, by default within 30 \

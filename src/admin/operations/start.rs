@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::{Error, Result};
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
+use mirror::problem::Problem;
 use net::Dialect;
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
@@ -18,6 +19,7 @@ use super::admin::{MirrorAdmin, NOT_COMPARABLE_NOW, TopicOutcome, TopicPreview, 
 use super::note::Note;
 use super::outcome::{OperationError, RecordedChange, TopicsOutcome, succeeded};
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
+use super::rows::PartitionRow;
 use super::stop::source::rows_or_empty;
 use super::{dialect, rewinds};
 
@@ -79,7 +81,7 @@ pub async fn run(
             &admin.start(request, policy).await?,
         ));
     }
-    // Only for the note below. If the mirror itself is at fault, the request fails and says so.
+    // Only for the notes below. If the mirror itself is at fault, the request fails and says so.
     let before = rows_or_empty(admin, request.mirror).await;
     let outcomes = admin.start(request, policy).await?;
     let mut outcome = outcome_with_rewinds(&previews, request.topics, &outcomes);
@@ -89,11 +91,26 @@ pub async fn run(
             outcome.notes.push(Note::RecordsDiscarded(Box::new(preview)));
         }
     }
+    for name in &names {
+        if let Some(loss) = lost_keys(&before, name) {
+            let topics = vec![(*name).to_owned()];
+            outcome.notes.push(Note::FromServer { topics, remarks: vec![loss.clone()] });
+        }
+    }
     let again = names.into_iter().filter(|name| {
         before.iter().any(|row| row.topic == *name && row.is(MirroringState::Stopped))
     });
     outcome.notes.extend(again.map(str::to_owned).map(Note::ReadOnlyAgain));
     Ok(outcome)
+}
+
+/// The loss of a topic's keys at the source. Consent to discard records does not remove those keys,
+/// and the problem's sentence says what does.
+pub fn lost_keys<'a>(rows: &'a [PartitionRow], topic: &str) -> Option<&'a Problem> {
+    rows.iter()
+        .filter(|row| row.topic == topic)
+        .filter_map(|row| row.reason.as_ref())
+        .find(|reason| matches!(reason, Problem::KeysLostAtSource { .. }))
 }
 
 /// Starts topics on a cluster that is not Heliograph. Such a cluster truncates existing topics
@@ -205,4 +222,27 @@ pub fn needs_consent(preview: &TopicPreview) -> bool {
     preview.records_to_truncate.minimum() > 0
         || preview.deleted_at_source.minimum() > 0
         || preview.copied_again.minimum() > 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_keys_are_found_in_any_partition_of_their_topic() {
+        let row = |topic: &str, reason| PartitionRow {
+            topic: topic.to_owned(),
+            reason: Some(reason),
+            ..PartitionRow::default()
+        };
+        let loss = Problem::KeysLostAtSource { offset: 5 };
+        let rows = [
+            row("orders", Problem::CopyOutdated),
+            row("table", Problem::CopyOutdated),
+            row("table", loss.clone()),
+        ];
+
+        assert_eq!(lost_keys(&rows, "table"), Some(&loss));
+        assert_eq!(lost_keys(&rows, "orders"), None);
+    }
 }
