@@ -132,25 +132,31 @@ pub(super) async fn check_all(
     }
 }
 
-/// Checks the deletion of a group of any type, which changes all offsets that it has here.
+/// Checks and prepares the deletion of a group of any type, which changes all offsets that it has
+/// here.
 pub(super) async fn check_deletion(
     context: &RequestContext,
     group: &str,
 ) -> Result<(), GroupError> {
     let image = context.broker.host.image();
-    if !context.broker.host.copied_groups.is_selected(&image, group) {
+    let has_moved =
+        image.mirror_names().any(|mirror| image.group_move(&mirror, group).is_to_destination);
+    if !has_moved && !context.broker.host.copied_groups.is_selected(&image, group) {
         return Ok(());
     }
 
     let command = GroupCommand::Share(group.to_owned(), ShareCommand::ListPartitions);
     let response = call_coordinator(context, group, command, CALL_TIMEOUT).await?;
-    if let GroupResponse::SharePartitions(topics) = response {
+    let (requester, partitions) = if let GroupResponse::SharePartitions(topics) = response {
         let partitions = partitions_of(&image, topics.iter().map(|topic| &*topic.topic_name));
-        return check_all(context, group, Requester::ShareOutsider, partitions).await;
-    }
+        (Requester::ShareOutsider, partitions)
+    } else {
+        let origins = committed_origins(context, group).await?;
+        (Requester::Outsider, origins.into_keys().collect::<Vec<_>>())
+    };
 
-    let partitions = committed_origins(context, group).await?.into_keys().collect();
-    check_all(context, group, Requester::Outsider, partitions).await
+    check_all(context, group, requester, partitions.clone()).await?;
+    prepare_deletion(context, group, partitions).await.map_err(GroupError::from)
 }
 
 /// Makes sure that no mirror copies the offsets of a moved group again that are about to be

@@ -102,12 +102,16 @@ fn found_offsets(
     offsets: &BTreeMap<TopicIdPartition, SourceOffset>,
     stored: &StoredOffsets,
 ) -> BTreeMap<TopicIdPartition, LeftOffset> {
-    // A group that has no offsets at all may have been deleted here on purpose.
-    let exists = stored.offsets.get(group).is_some_and(|here| !here.is_empty());
+    // A group that has had offsets here, and has none now, was deleted or has expired.
+    let is_gone = stored.offsets.get(group).is_none_or(BTreeMap::is_empty)
+        && stored
+            .image
+            .left_behind(mirror, group)
+            .is_some_and(|left| left.offsets.values().any(|known| !known.is_gap));
     let found = offsets.iter().map(|(id, commit)| {
         let origin = stored.origins.get(group, *id);
         let known = left_behind::stored(&stored.image, mirror, group, *id);
-        let is_gap = exists
+        let is_gap = !is_gone
             && known.map_or(origin.is_none(), |known| known.is_gap)
             && origin.is_none_or(OffsetOrigin::is_copy)
             && !stored.has(group, *id, commit);

@@ -18,9 +18,9 @@ use protocol::messages::offset_delete_request::{
 };
 use protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
 use protocol::messages::{
-    AlterShareGroupOffsetsRequest, DeleteMirrorRequest, DescribeMirrorDetailsRequest,
-    DescribeShareGroupOffsetsRequest, JoinGroupRequest, MoveMirrorGroupsRequest,
-    OffsetDeleteRequest, ShareFetchRequest, ShareGroupHeartbeatRequest,
+    AlterShareGroupOffsetsRequest, DeleteGroupsRequest, DeleteMirrorRequest,
+    DescribeMirrorDetailsRequest, DescribeShareGroupOffsetsRequest, JoinGroupRequest,
+    MoveMirrorGroupsRequest, OffsetDeleteRequest, ShareFetchRequest, ShareGroupHeartbeatRequest,
 };
 use tokio::time::sleep;
 
@@ -193,6 +193,47 @@ fn deleted_offset_of_a_moved_group_is_not_copied_again() {
         pair::restart(standby, Crash::Kill).await;
         sleep(COPIES).await;
         assert_eq!([standby.committed(0).await, standby.committed(1).await], [None, Some(0)]);
+    });
+}
+
+#[test]
+fn group_that_has_moved_before_its_first_copy_gets_its_offsets_once() {
+    run(false, async |Pair { source, standby, .. }: &mut Pair| {
+        standby.cluster.to_source.cut();
+        source.commit_for("late", 0, 4).await;
+        move_here(standby, "late").await;
+        assert_eq!(standby.committed_by("late", 0).await, None);
+
+        standby.cluster.to_source.heal();
+        sleep(3 * COPIES).await;
+        assert_eq!(standby.committed_by("late", 0).await, Some(4));
+
+        source.commit_for("late", 0, 6).await;
+        sleep(COPIES).await;
+        assert_eq!(standby.committed_by("late", 0).await, Some(4));
+        assert!(has_clash(standby).await);
+    });
+}
+
+#[test]
+fn deleted_group_that_has_moved_is_not_copied_again() {
+    run(false, async |Pair { source, standby, .. }: &mut Pair| {
+        source.commit_for("retired", 0, 4).await;
+        sleep(COPIES).await;
+        assert_eq!(standby.committed_by("retired", 0).await, Some(4));
+
+        // The mirror sees neither the move, nor the second offset, before the deletion.
+        standby.cluster.to_source.cut();
+        source.commit_for("retired", 1, 0).await;
+        move_here(standby, "retired").await;
+        let request = DeleteGroupsRequest { groups_names: vec!["retired".into()] };
+        accepted(standby.call_any(request).await.unwrap().results[0].error_code).unwrap();
+        standby.cluster.to_source.heal();
+        sleep(3 * COPIES).await;
+
+        for partition in 0..2 {
+            assert_eq!(standby.committed_by("retired", partition).await, None);
+        }
     });
 }
 
