@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use protocol::commit_metadata::CommitMove;
-use protocol::ids::{TopicId, TopicIdPartition};
+use protocol::ids::{Offset, TopicId, TopicIdPartition};
 use protocol::messages::OffsetCommitRequest;
 use protocol::messages::locate_offsets_response::LocatedOffset;
 use protocol::messages::offset_commit_request::{
@@ -18,7 +18,7 @@ use raft::MetadataImage;
 use super::groups::{GroupOffsets, SourceOffset};
 use super::rounds::{self, Release};
 use super::stored::{Committed, GroupQuery, LocalOffsets, LocalReader, StoredOffsets, send_all};
-use super::{expiry, metadata, owners};
+use super::{expiry, metadata, owners, paused};
 use crate::coordinators::locate::group_partition;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::guard::OffsetGuard;
@@ -104,11 +104,7 @@ async fn commit_batch(
     note_trials(groups, stored, committed);
     committed.errors.extend(metadata::remove_oversized(context, &mut due));
 
-    let mut wanted: BTreeMap<TopicIdPartition, Vec<i64>> = BTreeMap::new();
-    for (id, commit) in due.values().flatten() {
-        wanted.entry(*id).or_default().push(commit.offset);
-    }
-    let mut located = locate_offsets(context, wanted).await;
+    let mut located = locate_due(context, guard.image_before_read(), &due).await;
     committed.errors.append(&mut located.errors);
 
     let mut ready = due.clone();
@@ -137,6 +133,28 @@ async fn commit_batch(
     let failed: BTreeSet<String> = failed.into_iter().cloned().collect();
     ready.retain(|group, _| !failed.contains(group));
     record_results(context, groups, known, &due, &ready, committed);
+}
+
+/// Finds the `due` offsets in the logs here. A paused log that is not examined counts as halted.
+async fn locate_due(
+    context: &MirrorContext,
+    image_before_read: &MetadataImage,
+    due: &GroupOffsets,
+) -> Located {
+    let unexamined = paused::unexamined(image_before_read, context.mirror());
+    let mut wanted: BTreeMap<TopicIdPartition, Vec<i64>> = BTreeMap::new();
+    for (id, commit) in due.values().flatten() {
+        let offset = if unexamined.contains(id) { START } else { commit.offset };
+        wanted.entry(*id).or_default().push(offset);
+    }
+
+    let mut located = locate_offsets(context, wanted).await;
+    for id in unexamined {
+        if let Some(start) = located.offsets.get(&(id, START)) {
+            located.halted_starts.insert(id, Offset(start.offset));
+        }
+    }
+    located
 }
 
 /// The source's offsets mean nothing in a halted log that is not known to be a copy. A group keeps

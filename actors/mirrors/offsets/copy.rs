@@ -94,6 +94,8 @@ async fn copy(
     let release = rounds::release(context, image, &config, &source, began_at, purpose).await?;
     guard.after_round(release.as_ref().map(|release| release.intact_pauses.clone()));
     let as_of = release.as_ref().map_or(Some(began_at), Release::offsets_read_at);
+    // Log starts are no copy of the source's offsets, so they say nothing about their age.
+    let as_of = as_of.filter(|_| partitions != paused::unexamined(image, context.mirror()));
     let mut committed =
         commit(context, &guard, &source.offsets, &source.shares, release.as_ref()).await;
 

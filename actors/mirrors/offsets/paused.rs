@@ -30,26 +30,37 @@ struct PausedCopy {
     end: LocatedOffset,
 }
 
-/// The paused topics whose groups get offsets. Only a round shows that their logs are still those
-/// of the source, and it does not examine offset topics.
+/// The paused topics whose groups get offsets.
 pub(super) fn topics_with_offsets<'a>(
     image: &'a MetadataImage,
     mirror: &'a str,
 ) -> Vec<&'a TopicImage> {
-    let Ok(config) = image.mirror_config(mirror) else { return Vec::new() };
-    if !config.offsets_wait_for_records || image.is_mirror_held(mirror) {
+    if image.is_mirror_held(mirror) {
         return Vec::new();
     }
 
-    // The controller has validated the patterns.
-    let offset_topics = PatternSet::new(&config.offset_topics).unwrap_or_default();
     let topics = image.mirror_topics(mirror).filter(|topic| {
         is_paused(topic, mirror)
             && topic.policy.may_follow_source
             && !image.is_gone_at_source(topic.id)
-            && !offset_topics.matches(&topic.name)
     });
     topics.map(AsRef::as_ref).collect()
+}
+
+/// The paused partitions in which a group gets only the log start, and only if it has no offset.
+/// Nothing but a round shows that a log is still that of the source. It does not examine offset
+/// topics, and a mirror whose offsets do not wait has no rounds.
+pub(super) fn unexamined(image: &MetadataImage, mirror: &str) -> BTreeSet<TopicIdPartition> {
+    let mut topics = topics_with_offsets(image, mirror);
+    if !topics.is_empty()
+        && let Ok(config) = image.mirror_config(mirror)
+        && config.offsets_wait_for_records
+    {
+        // The controller has validated the patterns.
+        let offset_topics = PatternSet::new(&config.offset_topics).unwrap_or_default();
+        topics.retain(|topic| offset_topics.matches(&topic.name));
+    }
+    partitions(mirror, &topics)
 }
 
 /// Whether one of the mirror's topics is paused.

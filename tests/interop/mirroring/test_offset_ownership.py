@@ -27,7 +27,7 @@ pytestmark = pytest.mark.mirroring
 REFUSED = KafkaError.GROUP_AUTHORIZATION_FAILED
 RETRY = KafkaError.COORDINATOR_LOAD_IN_PROGRESS
 SETTINGS = {**QUICK, "group.initial.rebalance.delay.ms": 0}
-NO_OFFSETS_WHILE_PAUSED = {"mirror.groups.sync.after.records": "false"}
+LOG_START_WHILE_PAUSED = {"mirror.groups.sync.after.records": "false"}
 
 
 @pytest.fixture(scope="module")
@@ -375,13 +375,14 @@ def test_wait_for_records_is_still_named_when_the_source_is_dead(primary, copy, 
         assert wait in " ".join((report.stdout + report.stderr).split()), report
 
 
-def test_group_without_a_copy_is_not_accepted_when_the_source_dies(primary, copy, unique):
-    mirror = Mirror(primary, copy, unique("uncopied"), **NO_OFFSETS_WHILE_PAUSED)
+def test_group_at_the_log_start_is_not_accepted_when_the_source_dies(primary, copy, unique):
+    mirror = Mirror(primary, copy, unique("uncopied"), **LOG_START_WHILE_PAUSED)
     mirror.pause()
     confluent.commit(primary, mirror.name, mirror.name, [5])
     assert_code(REFUSED, lambda: mirror.reset(100))
+    mirror.wait_offsets({0: 0})
     primary.kill()
-    assert (mirror.reset(100), mirror.offsets()) == (RETRY, {})
+    assert (mirror.reset(100), mirror.offsets()) == (RETRY, {0: 0})
 
 
 @pytest.mark.long
@@ -423,7 +424,7 @@ def test_local_group_keeps_its_offsets_beside_a_namesake_until_it_is_moved(sourc
 
 
 def test_paused_mirror_refuses_a_group_that_it_has_not_copied_yet(source, copy, unique):
-    mirror = Mirror(source, copy, unique("paused"), **NO_OFFSETS_WHILE_PAUSED)
+    mirror = Mirror(source, copy, unique("paused"), **LOG_START_WHILE_PAUSED)
     mirror.advance(10)
     mirror.pause()
     confluent.commit(source, f"{mirror.name}-new", mirror.name, [5])

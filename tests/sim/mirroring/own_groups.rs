@@ -238,6 +238,29 @@ fn deleted_group_that_has_moved_is_not_copied_again() {
 }
 
 #[test]
+fn new_group_gets_the_log_start_in_a_paused_topic_that_no_round_examines() {
+    let settings =
+        [("mirror.groups.sync.after.records", "false"), ("mirror.offset.topics", TOPIC)];
+    for (key, value) in settings {
+        run(false, async |Pair { source, standby, .. }: &mut Pair| {
+            standby.set(MIRROR_RESOURCE, MIRROR, key, value).await;
+            standby.pause().await;
+            sleep(COPIES).await;
+            source.commit(0, 5).await;
+            source.commit_for("new", 0, 4).await;
+            sleep(COPIES).await;
+            assert_eq!(standby.committed_by("new", 0).await, Some(0), "{key}");
+            assert_eq!(standby.committed(0).await, Some(1), "{key}");
+
+            standby.resume().await;
+            sleep(3 * COPIES).await;
+            assert_eq!(standby.committed_by("new", 0).await, Some(4), "{key}");
+            assert_eq!(standby.committed(0).await, Some(5), "{key}");
+        });
+    }
+}
+
+#[test]
 fn clash_of_a_moved_group_outlasts_restarts_until_a_move_settles_it() {
     run(false, async |Pair { source, standby, .. }: &mut Pair| {
         move_here(standby, GROUP).await;
