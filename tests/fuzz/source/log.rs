@@ -174,7 +174,9 @@ impl Log {
         let mut count = RecordCount::default();
         for batch in &batches {
             let header = &batch.header;
-            view.offset_for_timestamp(header.max_timestamp, ReadUpTo::LogEnd, mode).ok();
+            let limits = &mut storage::SearchLimits::default();
+            view.offset_for_timestamp_within(header.max_timestamp, ReadUpTo::LogEnd, mode, limits)
+                .ok();
             let theirs = batches[0].at(header.base_offset, header.leader_epoch);
             overlap::compare(&theirs, batch, offsets.end).ok();
             count.add(header, &offsets);

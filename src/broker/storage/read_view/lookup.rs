@@ -64,19 +64,7 @@ impl ReadView {
     /// The first record, from the log's start on, whose timestamp is at least `timestamp`, if it
     /// lies below the bound of `up_to`. Decompresses one batch, up to that record, but only if it
     /// may block.
-    ///
-    /// # Errors
-    /// As [`ReadView::read`].
-    pub fn offset_for_timestamp(
-        &self,
-        timestamp: TimestampMs,
-        up_to: ReadUpTo,
-        mode: ReadMode,
-    ) -> Result<Option<TimestampedOffset>, Error> {
-        self.offset_for_timestamp_within(timestamp, up_to, mode, &mut SearchLimits::default())
-    }
-
-    /// As [`Self::offset_for_timestamp`], within `limits`, from which it subtracts its effort.
+    /// It stays within `limits`, from which it subtracts its effort.
     ///
     /// # Errors
     /// As [`ReadView::read`], and [`Error::DecoderTooLarge`].
@@ -92,8 +80,8 @@ impl ReadView {
         })
     }
 
-    /// The offset of [`Self::offset_for_timestamp`], or the start of its batch if the search would
-    /// take more than `decoder_bytes_max` of memory.
+    /// The offset of [`Self::offset_for_timestamp_within`], or the start of its batch if the
+    /// search would take more than `decoder_bytes_max` of memory.
     ///
     /// # Errors
     /// As [`ReadView::read`].
