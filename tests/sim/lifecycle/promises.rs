@@ -1,6 +1,6 @@
 //! The promises of `src/guides/mirroring/promises.md`, with one checker each. A checker reads only
-//! the steps, their answers and the observations. It excuses only what that page does, or
-//! what a command has asked about.
+//! the steps, their answers and the observations. It excuses only what `exceptions.md` beside
+//! that page does, or what a command has asked about.
 
 mod commands;
 mod keys;
