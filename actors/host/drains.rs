@@ -1,5 +1,6 @@
-//! Tracks the topics and groups that an operator is draining. The tool keeps renewing a short lease
-//! on every broker. If the tool is killed, the lease expires, so nothing is stored or cleaned up.
+//! Tracks the topics and groups that an operator is draining. The tool keeps renewing a short
+//! lease on every broker. If the tool is killed, the lease expires, so nothing is stored or
+//! cleaned up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

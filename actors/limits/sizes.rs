@@ -39,8 +39,8 @@ pub(crate) const REQUEST_ENTRIES: Share = Share { divisor: 2 * KIB, max: 1_000_0
 /// The decompressed records of a produced batch. Compaction holds them in memory all at once.
 pub(crate) const DECOMPRESSED_BYTES: Share = Share { divisor: 4, max: DECOMPRESSED_BYTES_MAX };
 
-/// The memory of a decoder that may run beside others, which is at least the window of zstd's level
-/// 19. Larger ones take turns, and get [`DECOMPRESSED_BYTES`].
+/// The memory of a decoder that may run beside others, which is at least the window of zstd's
+/// level 19. Larger ones take turns, and get [`DECOMPRESSED_BYTES`].
 pub(crate) fn ordinary_decoder_bytes(memory: NodeMemory) -> usize {
     memory.size(Share { divisor: 64, max: usize::MAX }).max(8 * MIB)
 }

@@ -309,8 +309,8 @@ impl Change<'_> {
         }
     }
 
-    /// Whether the requester must survive until its group or its topics have moved: either is being
-    /// drained, or the topics have just become mirror topics under a member.
+    /// Whether the requester must survive until its group or its topics have moved: either is
+    /// being drained, or the topics have just become mirror topics under a member.
     fn is_moving(&self, mirror: &MirrorName, topics: &BTreeSet<TopicId>) -> bool {
         let is_displaced = matches!(self.requester, Requester::Consumer(ConsumerId::Member(_)))
             && self

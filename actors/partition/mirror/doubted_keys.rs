@@ -49,7 +49,8 @@ impl DoubtedKeys {
         let failure = |cause: Problem| SourceError::Other { reason: cause.to_string() };
         let lost_key =
             if self.has_consent { None } else { self.find_lost().await.map_err(failure)? };
-        // Consent, now or later, leaves these keys to the repair, and the copy is not ready before.
+        // Consent, now or later, leaves these keys to the repair, and the copy is not ready
+        // before.
         if self.has_consent || lost_key.is_some() {
             let recorded = self.holes.suspect(&self.host, self.source.id(), None).await;
             recorded.map_err(Problem::other).map_err(failure)?;

@@ -225,9 +225,9 @@ impl MetadataImage {
         Ok(Decision::new(records, RecordMirrorAclsResponse::default()))
     }
 
-    /// A source's ACLs as its mirror follows them. A new denial whose pattern would lock a user out
-    /// of a stopped topic becomes one for each topic, so that those for the copies can be in force
-    /// alone. If these were too many, it stays whole.
+    /// A source's ACLs as its mirror follows them. A new denial whose pattern would lock a user
+    /// out of a stopped topic becomes one for each topic, so that those for the copies can be in
+    /// force alone. If these were too many, it stays whole.
     pub fn with_denials_divided(&self, mirror: &str, source_acls: Vec<Acl>) -> Vec<Acl> {
         // A forwarding mirror also checks requests for topics that only the source has.
         if self.mirror_policy(mirror).writes == Site::Source {

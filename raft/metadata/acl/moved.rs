@@ -23,7 +23,8 @@ impl MovedResources<'_> {
         self
     }
 
-    /// Whether the ACL is for what has moved and for no remaining copy, so that no sync deletes it.
+    /// Whether the ACL is for what has moved and for no remaining copy, so that no sync deletes
+    /// it.
     pub fn depend_on(&self, acl: &Acl) -> bool {
         self.have_group_of(acl)
             || (applies_to_any(acl, &self.topics) && !applies_to_any(acl, &self.remaining_topics))

@@ -39,7 +39,8 @@ pub struct MirrorStatus {
     /// The patterns that stops have removed from `mirror.topics.include`. It is empty without the
     /// permission to describe the mirror's settings.
     pub stopped_patterns: Vec<String>,
-    /// The topics that were deleted on the destination but not at the source, and are not excluded.
+    /// The topics that were deleted on the destination but not at the source, and are not
+    /// excluded.
     pub deleted_copies: Vec<String>,
 }
 

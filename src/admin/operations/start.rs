@@ -104,8 +104,8 @@ pub async fn run(
     Ok(outcome)
 }
 
-/// The loss of a topic's keys at the source. Consent to discard records does not remove those keys,
-/// and the problem's sentence says what does.
+/// The loss of a topic's keys at the source. Consent to discard records does not remove those
+/// keys, and the problem's sentence says what does.
 pub fn lost_keys<'a>(rows: &'a [PartitionRow], topic: &str) -> Option<&'a Problem> {
     rows.iter()
         .filter(|row| row.topic == topic)

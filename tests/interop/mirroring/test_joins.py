@@ -130,7 +130,8 @@ def application(request, source, copy, unique, tmp_path):
         arguments = [copy.bootstrap, group, name]
         if library == "streams":
             static = ["group.instance.id=instance"] if variant == "static" else []
-            return harness.java_command("ObservedStreams", *arguments, f"group.protocol={protocol}",
+            return harness.java_command("ObservedStreams", *arguments,
+                                        f"group.protocol={protocol}",
                                         f"state.dir={tmp_path}", *static)
         arguments += [protocol, variant]
         if library == "java":

@@ -134,7 +134,8 @@ async fn begin_sharing(site: &Site, group: &str) {
 #[test]
 fn namesakes_overwrite_no_share_group_that_has_begun_here() {
     run(true, async |Pair { source, standby, .. }: &mut Pair| {
-        // With so many groups, some have their state on another node than the one that serves them.
+        // With so many groups, some have their state on another node than the one that serves
+        // them.
         let groups: Vec<_> = (0..8).map(|index| format!("workers-{index}")).collect();
         for group in &groups[..4] {
             reset_share(standby, group, TOPIC, 10).await;

@@ -238,9 +238,9 @@ fn depends_on_log(operation: &ShareOperation) -> bool {
     }
 }
 
-/// Whether a copy may have been read before a stop or a move, or the offset is this cluster's. This
-/// node's metadata can lack a stop after which the partition's leader has already stored progress,
-/// but the stop raises the leader epoch.
+/// Whether a copy may have been read before a stop or a move, or the offset is this cluster's.
+/// This node's metadata can lack a stop after which the partition's leader has already stored
+/// progress, but the stop raises the leader epoch.
 fn is_outdated_copy(
     key: &ShareKey,
     stored: Option<&Stored>,

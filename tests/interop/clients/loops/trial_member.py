@@ -35,7 +35,8 @@ def kafka_python(bootstrap, group, topic, _protocol, variant):
         bootstrap_servers=bootstrap, group_id=group, enable_auto_commit=False,
         auto_offset_reset="earliest", metadata_max_age_ms=1000,
         group_instance_id="instance" if variant == "static" else None)
-    consumer.subscribe(**{"pattern": f"{topic}.*"} if variant == "pattern" else {"topics": [topic]})
+    subscription = {"pattern": f"{topic}.*"} if variant == "pattern" else {"topics": [topic]}
+    consumer.subscribe(**subscription)
 
     def poll():
         return [record.offset for records in consumer.poll(200).values() for record in records]

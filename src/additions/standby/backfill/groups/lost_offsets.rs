@@ -3,8 +3,8 @@
 //! Once the backfill has put other records in front of such an offset, it looks valid, and its
 //! group would skip those records. MovingGroups replaces it, but that is too late if the run is
 //! interrupted, or if another crash of the source loses the commits of that phase. It also leaves
-//! out the groups that have no offset on the standby. So no record is copied until all such offsets
-//! are lowered.
+//! out the groups that have no offset on the standby. So no record is copied until all such
+//! offsets are lowered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -54,8 +54,8 @@ struct Lowerings {
 }
 
 impl GroupsBeyondEnd {
-    /// Moves such groups to the end of the source's log, before any record is appended to it. Waits
-    /// for their members to leave.
+    /// Moves such groups to the end of the source's log, before any record is appended to it.
+    /// Waits for their members to leave.
     pub async fn lower(
         &mut self,
         context: &BackfillContext<'_>,
