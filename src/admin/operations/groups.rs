@@ -173,10 +173,7 @@ impl GroupDrain<'_> {
         let began = Instant::now();
         let request = MoveMirrorGroupsRequest { only_compare: true, ..self.request.message() };
         let mut compared = self.admin.send(request).await?.comparisons;
-        compared.retain(|group| !group.has_moved);
-        if compared.is_empty() {
-            return Ok(Vec::new());
-        }
+        let moved: Vec<_> = compared.extract_if(.., |group| group.has_moved).collect();
         if let Some(group) = compared.iter().find(|group| group.reads_other_topics) {
             return Err(Error::Failed(format!(
                 "On the source, group {} also has offsets in topics that the mirror does not \
@@ -202,12 +199,22 @@ impl GroupDrain<'_> {
             ..Default::default()
         };
         let status = self.admin.check_source(&topics, check).await?;
-        if !status.errors.is_empty() {
+        if !status.errors.is_empty() && !compared.is_empty() {
             let errors = status.errors.iter().map(Problem::decode);
             return Ok(errors.map(Activity::SourceError).collect());
         }
 
         let mut at_source = status.groups;
+        let has_moved = |name: &String| moved.iter().any(|own| own.group_id == *name);
+        if let Some(group) =
+            at_source.iter().find(|group| group.has_members && has_moved(&group.group_id))
+        {
+            return Err(Error::Failed(format!(
+                "Group {} has moved already, but still has members on the source. To take their \
+                 progress along, return it with --start --groups, and drain it again.",
+                group.group_id
+            )));
+        }
         at_source.retain(|group| compared.iter().any(|own| own.group_id == group.group_id));
         at_source.sort_by(|left, right| left.group_id.cmp(&right.group_id));
         let mut active = self.use_at_source(at_source, began);

@@ -302,6 +302,17 @@ def test_drain_moves_a_group_that_is_beyond_the_end_of_the_source(mirror, source
 
 
 @pytest.mark.long
+def test_drain_refuses_a_moved_group_that_still_runs_on_the_source(mirror, source):
+    with contextlib.closing(confluent.consumer(source, mirror.name)) as remaining:
+        remaining.subscribe([mirror.name])
+        confluent.consume(remaining, 1)
+        assert mirror.move("--stop").returncode == 0
+        refusal = mirror.move("--stop", "--drain", "--timeout", "20s")
+        assert refusal.returncode == 1 and "has moved already" in refusal.stderr, refusal
+    assert mirror.move("--stop", "--drain", "--timeout", "20s").returncode == 0
+
+
+@pytest.mark.long
 def test_earlier_local_commit_does_not_bypass_the_wait_for_records(source, copy, unique):
     mirror = Mirror(source, copy, unique("input"))
     output = f"{mirror.name}-output"
