@@ -313,6 +313,16 @@ def test_drain_refuses_a_moved_group_that_still_runs_on_the_source(mirror, sourc
 
 
 @pytest.mark.long
+def test_return_of_groups_names_stopped_topics_and_unknown_groups(mirror):
+    mirror.add(f"{mirror.name}-running")
+    mirror.run("--stop", "--wait")
+    done = mirror.cli.run("--start", "--mirror", mirror.name, "--groups", f"{mirror.name},typo")
+    notes = " ".join(done.stderr.split())
+    assert f"stays on the destination in the stopped topics {mirror.name}." in notes, done
+    assert "group typo has no offsets" in notes, done
+
+
+@pytest.mark.long
 def test_earlier_local_commit_does_not_bypass_the_wait_for_records(source, copy, unique):
     mirror = Mirror(source, copy, unique("input"))
     output = f"{mirror.name}-output"

@@ -1,14 +1,16 @@
 //! `--stop --groups` and `--start --groups`: move groups to the destination, and back.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Result;
+use mirror::MirroringState;
 use operations::admin::MirrorAdmin;
 use operations::groups::{self, GroupComparison, GroupRequest, QUIET_PERIOD};
 use operations::request::LocalRecordsPolicy;
 use operations::stop::groups::GroupCommits;
 use wording::importance::Verbosity;
-use wording::text::printable;
+use wording::text::{printable, some_of};
 
 use super::plan::StopMode;
 use super::printout::{Messages, Printout, success};
@@ -74,7 +76,34 @@ pub(super) async fn start(
     }
 
     groups::move_to_source(admin, GroupRequest { groups: &returning, ..request }).await?;
-    Ok(moved(request, "source"))
+    let notes = Messages::uncoded(Box::pin(warnings_after_return(admin, request)).await);
+    Ok(Printout { notes, ..moved(request, "source") })
+}
+
+/// Names the groups that a return has not reached, or not in all of their topics.
+async fn warnings_after_return(admin: &MirrorAdmin, request: GroupRequest<'_>) -> Vec<String> {
+    let commits = Box::pin(GroupCommits::read(admin)).await;
+    let rows = Box::pin(admin.describe(Some(request.mirror))).await.unwrap_or_default();
+    let stopped = rows.iter().filter(|row| row.is(MirroringState::Stopped));
+    let stopped: BTreeSet<_> = stopped.map(|row| row.topic.as_str()).collect();
+
+    let warning = |group: &String| {
+        let name = printable(group);
+        let positions = commits.by_group.get(group).map_or(&[][..], Vec::as_slice);
+        if positions.is_empty() && !commits.is_partial {
+            return Some(format!("Warning: group {name} has no offsets on the destination."));
+        }
+        let topics = positions.iter().map(|position| position.topic.as_str());
+        let topics: BTreeSet<_> = topics.filter(|topic| stopped.contains(topic)).collect();
+        (!topics.is_empty()).then(|| {
+            format!(
+                "Warning: group {name} stays on the destination in the stopped topics {}. To \
+                 return those, see `heliograph guide migrate-in-stages`.",
+                some_of(&Vec::from_iter(topics))
+            )
+        })
+    };
+    request.groups.iter().filter_map(warning).collect()
 }
 
 fn loss(group: &GroupComparison) -> String {
