@@ -258,6 +258,7 @@ def test_applications_move_in_stages_return_and_move_for_good(machines, kafka, a
     move_topic()
     shop.start(new)
     reader.paste("--deny-principal")
+    reader.run(reader.block("--deny-principal").replace("--topic orders", "--topic '*'"))
     assert_all_is_well()
     with pytest.raises(AssertionError, match="TOPIC_AUTHORIZATION_FAILED"):
         confluent.produce(old, "orders", 1, **old.login("shop"))
