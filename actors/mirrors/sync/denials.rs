@@ -71,13 +71,12 @@ pub(crate) async fn check_start(
     let image = host.image();
     if lacks_authorizer(host, &image, mirror) {
         return match acls::describe_matching(context, denials_on_topics()).await {
-            // Only an authorizer can deny the request.
-            Ok(_) | Err(Error::Problem(Problem::ClusterDenied)) => {
+            // Only an authorizer can deny the request. A source that lacks the request, such as
+            // Event Hubs, restricts access in its own way.
+            Ok(_) | Err(Error::Problem(Problem::ClusterDenied | Problem::SourceAclsUnknown)) => {
                 Err(Problem::StartNeedsAuthorizer.into())
             }
-            Err(Error::Problem(Problem::NoSourceAuthorizer | Problem::SourceAclsUnknown)) => {
-                Ok(Vec::new())
-            }
+            Err(Error::Problem(Problem::NoSourceAuthorizer)) => Ok(Vec::new()),
             Err(error) => Err(error),
         };
     }
