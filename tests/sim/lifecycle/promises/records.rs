@@ -87,7 +87,8 @@ impl Records {
                 let at_source = self.last_seen.get(&(cluster.source(), record.id));
                 let is_recent = at_source.is_some_and(|time| now - time < delay);
                 // A failback can put an older record of a key behind a newer one.
-                let mut later = after.log.records.range(offset..);
+                let logs = [&before.log, &after.log].into_iter();
+                let mut later = logs.flat_map(|log| log.records.range(offset + 1..));
                 let is_replaced = later.any(|(_, other)| other.key == record.key);
                 is_recent
                     && !is_replaced
