@@ -240,8 +240,11 @@ impl<'a> Run<'a> {
         let Run { event, ledger, cluster, command, .. } = *self;
         let was_running = event.before.on(cluster).all(|(_, view)| view.is_copy());
         let is_busy = ledger.faults.quirks.contains(&Quirk::Busy);
-        let source_works =
-            ledger.faults.reaches_source(cluster) && !ledger.has_lossy_source(cluster) && !is_busy;
+        // The source may have restarted while a command ran that could be interrupted.
+        let source_works = ledger.faults.reaches_source(cluster)
+            && !ledger.has_lossy_source(cluster)
+            && !is_busy
+            && !matches!(event.step, HistoryStep::Interrupt(..));
         let has_stopped = event.after.on(cluster).any(|(_, view)| view.is_writable());
         let is_unforced = command.does(&["failover"]) && !command.has("--force");
         (is_unforced && was_running && has_stopped && source_works)
@@ -274,6 +277,15 @@ impl<'a> Run<'a> {
             .then(|| "change-without-success".to_owned())
     }
 
+    /// Whether the copy has a key of which its source no longer has any record.
+    fn has_missed_tombstone(&self) -> bool {
+        let log = |cluster| Some(&self.event.after.get(cluster, Partition::Table)?.log);
+        log(self.cluster).zip(log(self.cluster.source())).is_some_and(|(copy, original)| {
+            let is_gone = |key: &u64| original.records.values().all(|record| record.key != *key);
+            copy.table().keys().any(is_gone)
+        })
+    }
+
     /// `--verify` says EQUAL only of an equal copy, and DIFFERENT only of another one.
     fn check_verification(&self) -> Option<String> {
         let Run { event, ledger, cluster, command, result } = *self;
@@ -292,6 +304,7 @@ impl<'a> Run<'a> {
         let has_difference = self.selected().find_map(differs).is_some();
         let is_false_alarm = result.exit_code == Some(ExitCode::from(DIFFERENT))
             && !has_difference
+            && !self.has_missed_tombstone()
             && !ledger.may_diverge(cluster);
         let rule = if result.has_succeeded() && has_difference {
             "verify-misses-difference"

@@ -69,7 +69,8 @@ fn check_report(
     let lost = copy.log.readable().filter(|(at, record)| *at >= loss.offset && is_lost(record.id));
     let lost = lost.count();
     // Compaction may have removed some records since they were counted.
-    let held = copy.log.records.range(loss.offset..).count();
+    // A transaction that is open at the divergence counts from its beginning.
+    let held = copy.log.records.range(loss.offset.min(original.log.stable_end)..).count();
     let is_too_high = loss.records > held && !copy.policy_has("compact");
     let is_too_low = loss.records < lost && !loss.is_minimum;
     (is_too_low || is_too_high).then_some("records/loss-miscounted")
