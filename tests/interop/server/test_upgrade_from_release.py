@@ -119,7 +119,8 @@ def test_mirrors_keep_copying_through_an_upgrade_and_its_rollback(
             return "upgrade-unfinished" in codes
 
         assert awaits_level()
-        notes = " ".join(mirrors.notes("--describe", "--mirror", application.name).split())
+        notes = mirrors.notes("--describe", "--verbose", "--mirror", application.name)
+        notes = " ".join(notes.split())
         assert "cannot yet record which groups have moved" in notes and RAISE[-1] in notes, notes
         move = mirrors.run("--stop", "--mirror", application.name, "--groups", application.name)
         assert move.returncode == 1 and "needs level 3" in " ".join(move.stderr.split()), move
