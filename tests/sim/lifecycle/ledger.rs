@@ -84,7 +84,7 @@ pub struct Ledger {
     pub deleted_topics: BTreeSet<(Cluster, Topic)>,
     /// Where a group's offset was last committed or deleted; `None` if that is unknown.
     pub last_commit: BTreeMap<(Group, Partition), Option<Cluster>>,
-    /// The groups that were moved to a cluster, or have committed there in a copy.
+    /// The groups that were moved to a cluster, or have committed there in a copy or excluded.
     pub moved_groups: BTreeSet<(Cluster, Group)>,
     /// The clusters that have acknowledged a commit.
     pub has_committed: BTreeSet<Cluster>,
@@ -355,7 +355,9 @@ impl Ledger {
         if answer == ErrorCode::None {
             self.last_commit.insert((group, partition), Some(keeper));
             self.has_committed.insert(cluster);
-            if event.before.get(keeper, partition).is_some_and(|view| !view.is_writable()) {
+            let is_copy =
+                event.before.get(keeper, partition).is_some_and(|view| !view.is_writable());
+            if is_copy || event.before.excludes_group(keeper, group) {
                 self.moved_groups.insert((keeper, group));
             }
         } else if answer.is_retriable() {

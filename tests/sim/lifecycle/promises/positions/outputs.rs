@@ -28,6 +28,10 @@ impl Outputs {
             return;
         }
         let keeper = event.keeper_of(cluster, consumption);
+        // A forwarded commit is that of the copy's own client, also if it lands late.
+        if keeper != cluster {
+            return;
+        }
         let writable = event.before.on(keeper).filter(|(_, view)| view.is_writable());
         let held = writable.flat_map(|(_, view)| view.log.held());
         self.earlier
