@@ -59,6 +59,7 @@ impl Outputs {
                 && !ledger.is_released(**id)
                 && !ledger.is_compactable(**id)
                 && !ledger.left_out.contains(*id)
+                && !ledger.destroyed.contains(*id)
         };
         copy.offsets.iter().find_map(|(group, offset)| {
             let is_new = before.offsets.get(group) != Some(offset) && *offset > copy.log.start;
