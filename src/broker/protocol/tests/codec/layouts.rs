@@ -140,7 +140,7 @@ pub const OUR_VERSIONS: [(&str, i16); 6] = [
 ];
 
 /// Fields that only we have: in those versions, or under a tag that Kafka skips.
-const OUR_FIELDS: [(&str, &str); 53] = [
+const OUR_FIELDS: [(&str, &str); 55] = [
     ("BrokerHeartbeatRequest", "ReplicaReports"),
     ("BrokerHeartbeatRequest", "IncompleteLeaders"),
     ("BrokerRegistrationRequest", "CompleteReplicas"),
@@ -164,6 +164,8 @@ const OUR_FIELDS: [(&str, &str); 53] = [
     ("InitializeShareGroupStateRequest", "IsCopy"),
     ("InitializeShareGroupStateRequest", "IsRaised"),
     ("InitializeShareGroupStateRequest", "Truncation"),
+    ("InitializeShareGroupStateRequest", "ClaimedMove"),
+    ("WriteShareGroupStateRequest", "ClaimedMove"),
     ("AlterShareGroupOffsetsRequest", "IsRaised"),
     ("AlterShareGroupOffsetsRequest", "Truncation"),
     ("ListGroupsRequest", "IncludeForwarding"),
