@@ -53,7 +53,7 @@ enum Away {
 async fn replica_that_missed_a_mirror_restart_converges(links: LinkMode) {
     let mut pair = Pair::start(links).await;
     for (round, away) in [(1, Away::Follower), (2, Away::Leader)] {
-        pair.write_to_the_source(&format!("mirrored-{round}"), 8).await;
+        pair.write_to_the_source(&format!("mirrored-{round}"), 11).await;
         pair.wait_until_equal(&NODES).await;
         let local_epoch = pair.fail_over_and_write(round).await;
         pair.write_to_the_source(&format!("since-{round}"), 4).await;
