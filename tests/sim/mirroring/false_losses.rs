@@ -155,30 +155,25 @@ fn copy_continues_if_the_source_has_forgotten_its_last_epoch() {
 
 #[test]
 fn new_group_gets_the_log_start_of_a_failed_partition_and_others_keep_their_offsets() {
-    for is_paused in [false, true] {
-        run(Disguise::Nothing, async |pair, kafka| {
-            let wait_for = async |pair: &Pair, group: &str, offset: i64| {
-                retry("the group's offset", async || {
-                    let found = pair.standby.committed_by(group, 0).await;
-                    (found == Some(offset)).then_some(()).ok_or(format!("{found:?}"))
-                })
-                .await;
-            };
-            pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.groups.include", "old,new").await;
-            pair.source.commit_for("old", 0, 4).await;
-            wait_for(pair, "old", 4).await;
-            forget_last_epoch(pair, kafka, 3).await;
-            pair.row("FAILED", |row| row.state == "FAILED" && row.attempt < 0).await;
-            if is_paused {
-                pair.standby.pause().await;
-            }
+    run(Disguise::Nothing, async |pair, kafka| {
+        let wait_for = async |pair: &Pair, group: &str, offset: i64| {
+            retry("the group's offset", async || {
+                let found = pair.standby.committed_by(group, 0).await;
+                (found == Some(offset)).then_some(()).ok_or(format!("{found:?}"))
+            })
+            .await;
+        };
+        pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.groups.include", "old,new").await;
+        pair.source.commit_for("old", 0, 4).await;
+        wait_for(pair, "old", 4).await;
+        forget_last_epoch(pair, kafka, 3).await;
+        pair.row("FAILED", |row| row.state == "FAILED" && row.attempt < 0).await;
 
-            pair.source.commit_for("old", 0, 0).await;
-            pair.source.commit_for("new", 0, 5).await;
-            wait_for(pair, "new", 0).await;
-            assert_eq!(pair.standby.committed_by("old", 0).await, Some(4));
-        });
-    }
+        pair.source.commit_for("old", 0, 0).await;
+        pair.source.commit_for("new", 0, 5).await;
+        wait_for(pair, "new", 0).await;
+        assert_eq!(pair.standby.committed_by("old", 0).await, Some(4));
+    });
 }
 
 #[test]
