@@ -136,18 +136,22 @@ fn logs(venue: &Venue, topic: &TopicDescription, partition: Partition) -> Option
     let described = topic.partitions.iter().find(|found| found.index == partition.index())?;
     let id = TopicIdPartition { topic_id: topic.id, partition: PartitionIndex(partition.index()) };
     let mut leader = None;
+    let mut leaders = 0;
     let mut followers = Vec::new();
     for broker in venue.brokers() {
         let node = broker.host.node_id().0;
         let view = broker.partitions.get(&id).and_then(|replica| replica.shared().view());
         let Some(view) = view else { continue };
-        if Some(node) == described.leader && view.serving().role == ServingRole::Leader {
+        let is_leading = view.serving().role == ServingRole::Leader;
+        leaders += usize::from(is_leading);
+        if Some(node) == described.leader && is_leading {
             leader = Some(read(&view));
         } else if described.isr.contains(&node) {
             followers.push(read(&view));
         }
     }
-    Some((leader?, followers))
+    // A leader that does not know of its successor yet may lack acknowledged records.
+    Some((leader.filter(|_| leaders == 1)?, followers))
 }
 
 /// Takes the aborted transactions from the index that consumers get with a fetch.

@@ -46,7 +46,10 @@ fn check_frozen(
     let is_local =
         event.step.cluster() == Some(pairing.cluster) || matches!(event.step, HistoryStep::Age(_));
     let copy = pairing.copy;
-    let has_changed = copy.settings != before.settings || copy.offsets != before.offsets;
+    // A new group gets the log start, so that a stop does not leave it without an offset.
+    let mut offsets = copy.offsets.clone();
+    offsets.retain(|group, at| before.offsets.contains_key(group) || *at != copy.log.start);
+    let has_changed = copy.settings != before.settings || offsets != before.offsets;
     (has_changed && !is_local).then_some("records/follows-source-after-loss")
 }
 
