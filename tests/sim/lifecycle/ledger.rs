@@ -323,6 +323,15 @@ impl Ledger {
             lost.retain(|id| !kept.contains(id));
         }
         self.destroyed.extend(lost);
+
+        // A transaction that has lost its marker can be aborted, unless a copy has that marker.
+        let readable = |view: &Observation, cluster| -> Ids {
+            view.on(cluster).flat_map(|(_, view)| view.log.readable_ids()).collect()
+        };
+        let left = &readable(event.after, Cluster::A) | &readable(event.after, Cluster::B);
+        let reopened = &readable(event.before, cluster) & &event.after.held(cluster);
+        self.destroyed.extend(&reopened - &left);
+
         self.damaged.insert(cluster);
         self.note_loss(cluster);
         self.last_commit.values_mut().for_each(|cluster| *cluster = None);

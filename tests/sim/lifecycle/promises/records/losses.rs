@@ -73,7 +73,8 @@ fn check_report(
     let lost = lost.count();
     // Compaction may have removed some records since they were counted.
     // A transaction that is open at the divergence counts from its beginning.
-    let held = copy.log.records.range(loss.offset.min(original.log.stable_end)..).count();
+    let from = loss.offset.min(original.log.stable_end).min(copy.log.stable_end);
+    let held = copy.log.records.range(from..).count();
     let is_too_high = loss.records > held && !copy.policy_has("compact");
     let is_too_low = loss.records < lost && !loss.is_minimum;
     (is_too_low || is_too_high).then_some("records/loss-miscounted")
