@@ -17,6 +17,7 @@ pub(super) mod group_settings;
 pub(super) mod groups;
 pub(crate) mod left_behind;
 mod metadata;
+mod moved_shares;
 pub(super) mod origins;
 pub(super) mod own_groups;
 pub(super) mod owners;

@@ -441,7 +441,17 @@ pub async fn log_ends(
     leader: i32,
     timeout: Duration,
 ) -> Result<BTreeMap<TopicIdPartition, Offset>, CallError> {
-    let response = list_offsets(client, partitions, leader, LATEST, timeout).await?;
+    offsets_at(client, partitions, leader, LATEST, timeout).await
+}
+
+async fn offsets_at(
+    client: &Client,
+    partitions: &[&SourcePartition],
+    leader: i32,
+    timestamp: i64,
+    timeout: Duration,
+) -> Result<BTreeMap<TopicIdPartition, Offset>, CallError> {
+    let response = list_offsets(client, partitions, leader, timestamp, timeout).await?;
     let rows = response.results().filter(|(_, row)| row.error_code == 0 && row.offset >= 0);
     let offsets: BTreeMap<(&str, i32), Offset> =
         rows.map(|(topic, row)| ((topic, row.partition_index), Offset(row.offset))).collect();
@@ -459,13 +469,34 @@ pub(super) async fn log_ends_at_leaders(
     partitions: &[SourcePartition],
     timeout: Duration,
 ) -> BTreeMap<TopicIdPartition, Offset> {
+    offsets_at_leaders(client, scan, partitions, LATEST, timeout).await
+}
+
+/// Like [`log_ends_at_leaders`], for the log starts.
+pub(super) async fn log_starts_at_leaders(
+    client: &Client,
+    scan: &MetadataScan,
+    partitions: &[SourcePartition],
+    timeout: Duration,
+) -> BTreeMap<TopicIdPartition, Offset> {
+    offsets_at_leaders(client, scan, partitions, EARLIEST, timeout).await
+}
+
+async fn offsets_at_leaders(
+    client: &Client,
+    scan: &MetadataScan,
+    partitions: &[SourcePartition],
+    timestamp: i64,
+    timeout: Duration,
+) -> BTreeMap<TopicIdPartition, Offset> {
     let mut by_leader: BTreeMap<i32, Vec<&SourcePartition>> = BTreeMap::new();
     for partition in partitions {
         if let Some(leader) = scan.leader(partition).ok().and_then(|leader| leader.broker) {
             by_leader.entry(leader).or_default().push(partition);
         }
     }
-    let queries = by_leader.iter().map(|(id, led)| log_ends(client, led, *id, timeout));
+    let queries =
+        by_leader.iter().map(|(id, led)| offsets_at(client, led, *id, timestamp, timeout));
     join_all(queries.collect::<Vec<_>>()).await.into_iter().flatten().flatten().collect()
 }
 

@@ -14,6 +14,7 @@ use super::stored::Committed;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::Error;
 use crate::mirrors::source;
+use crate::mirrors::source::scan::MetadataScan;
 use crate::partition::mirror::services::SourcePartition;
 
 /// The time for each query about the source's log ends. The commits of all groups wait for them.
@@ -88,6 +89,23 @@ pub(super) async fn source_ends(
     context: &MirrorContext,
     ids: &BTreeSet<TopicIdPartition>,
 ) -> Result<BTreeMap<TopicIdPartition, Offset>, Error> {
+    let (scan, partitions) = scan_partitions(context, ids).await?;
+    Ok(source::log_ends_at_leaders(&context.client, &scan, &partitions, ENDS_TIMEOUT).await)
+}
+
+/// Like [`source_ends`], for the log starts.
+pub(super) async fn source_starts(
+    context: &MirrorContext,
+    ids: &BTreeSet<TopicIdPartition>,
+) -> Result<BTreeMap<TopicIdPartition, Offset>, Error> {
+    let (scan, partitions) = scan_partitions(context, ids).await?;
+    Ok(source::log_starts_at_leaders(&context.client, &scan, &partitions, ENDS_TIMEOUT).await)
+}
+
+async fn scan_partitions(
+    context: &MirrorContext,
+    ids: &BTreeSet<TopicIdPartition>,
+) -> Result<(MetadataScan, Vec<SourcePartition>), Error> {
     let image = context.host.image();
     let mut partitions = Vec::new();
     let mut names = Vec::new();
@@ -99,8 +117,7 @@ pub(super) async fn source_ends(
     }
     names.dedup();
     let scan = source::scan(&context.client, Some(&names), ENDS_TIMEOUT).await?;
-    let scan = scan.with_local_ids(&image);
-    Ok(source::log_ends_at_leaders(&context.client, &scan, &partitions, ENDS_TIMEOUT).await)
+    Ok((scan.with_local_ids(&image), partitions))
 }
 
 #[cfg(test)]

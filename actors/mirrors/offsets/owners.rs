@@ -15,6 +15,7 @@ use raft::{MetadataImage, Site};
 use super::groups::{self, GroupOffsets, ReadPurpose, SourceGroups, SourceOffset};
 use super::left_behind::{self, LeftOffsets};
 use super::metadata::source_ends;
+use super::moved_shares::MovedShares;
 use super::rewinds::local_groups;
 use super::stored::{Committed, GROUPS_PER_READ, GroupQuery, LocalReader, StoredOffsets};
 use crate::mirrors::context::MirrorContext;
@@ -30,6 +31,7 @@ pub(super) async fn remove_own(
     shares: &BTreeSet<String>,
     committed: &mut Committed,
 ) {
+    let moved_shares = Box::pin(MovedShares::read(context, groups, shares, committed)).await;
     let image = context.host.image();
     let mirror = context.mirror();
     let own = &mut committed.own_groups;
@@ -57,10 +59,11 @@ pub(super) async fn remove_own(
             clashing.extend(differing.map(|(id, _)| id.topic_id));
         } else if stored.offsets.contains_key(group) && !has_begun_here(group, stored) {
             let found = found_offsets(image_before_read, mirror, group, offsets, stored);
-            // A share group's start offsets also follow the source's retention.
             let changed = found.iter().filter(|(id, later)| {
                 let first = left_behind::stored(&image, mirror, group, **id);
-                !is_share && first.is_some_and(|first| first.has_changed(**later))
+                first.is_some_and(|first| first.has_changed(**later))
+                    && (!is_share
+                        || moved_shares.has_run(&image, mirror, group, **id, later.offset))
             });
             clashing.extend(changed.map(|(id, _)| id.topic_id));
             offsets.retain(|id, _| found.get(id).is_some_and(|left| left.is_gap));

@@ -177,6 +177,38 @@ fn moved_share_group_gets_its_offset_in_a_topic_that_is_copied_later() {
 }
 
 #[test]
+fn moved_share_group_clashes_if_it_runs_at_the_source_but_not_by_retention() {
+    run(false, async |Pair { source, standby, .. }: &mut Pair| {
+        source
+            .write(&TopicPartition::new(TOPIC, 0), BatchBuilder::new(), &[901, 902, 903, 904])
+            .await
+            .unwrap();
+        reset_share(source, "workers", TOPIC, 1).await;
+        sleep(COPIES).await;
+        move_here(standby, "workers").await;
+        reset_share(standby, "workers", TOPIC, 4).await;
+        sleep(COPIES).await;
+
+        source.delete_records(0, 2).await;
+        reset_share(source, "workers", TOPIC, 2).await;
+        sleep(COPIES).await;
+        assert!(!has_clash(standby).await, "at the log start");
+
+        reset_share(source, "workers", TOPIC, 3).await;
+        sleep(COPIES).await;
+        assert!(has_clash(standby).await);
+        source.delete_records(0, 3).await;
+        sleep(COPIES).await;
+        assert!(has_clash(standby).await, "after retention");
+        assert_eq!(share_start(standby, "workers", TOPIC).await, Some(4));
+
+        move_here(standby, "workers").await;
+        sleep(COPIES).await;
+        assert!(!has_clash(standby).await, "after a move");
+    });
+}
+
+#[test]
 fn deleted_offset_of_a_moved_group_is_not_copied_again() {
     run(false, async |Pair { standby, .. }: &mut Pair| {
         // The mirror does not see the source between the move and the deletion.
