@@ -15,7 +15,7 @@ use crate::metadata::records::{
 };
 
 impl MetadataImage {
-    /// Stores a mirror's timeline, its comparison, or the source's topic ids, ends or losses.
+    /// Stores a broker's report about a mirror.
     ///
     /// # Errors
     /// No such mirror (137).
@@ -24,49 +24,71 @@ impl MetadataImage {
         request: &RecordMirrorStatusRequest,
     ) -> Result<Decision<RecordMirrorStatusResponse>, Error> {
         let mirror = self.existing_mirror(&request.mirror)?;
-        if !request.source_ends.is_empty() || !request.offset_copies.is_empty() {
-            let records = last_known_records(self, &mirror, request);
-            return Ok(Decision::new(records, RecordMirrorStatusResponse::default()));
-        }
-        if !request.source_topic_ids.is_empty() {
-            let records = self.first_source_id_records(&mirror, &request.source_topic_ids);
-            return Ok(Decision::new(records, RecordMirrorStatusResponse::default()));
-        }
-        let records = status_records(self, mirror, request);
+        let records = match Report::of(request) {
+            Report::LastKnown => last_known_records(self, &mirror, request),
+            Report::SourceTopicIds => {
+                self.first_source_id_records(&mirror, &request.source_topic_ids)
+            }
+            Report::TopicMoves => super::moves::move_records(self, &mirror, request),
+            Report::LeftBehind => super::left_behind::records(self, &mirror, request),
+            Report::Refusals => refusal_records(self, &mirror, request),
+            Report::Losses => self.loss_records(&mirror, &request.losses),
+            Report::Comparison => {
+                let comparison = Some(request.comparison.to_vec());
+                let status = MirrorStatus { mirror, timeline: None, comparison };
+                vec![MetadataRecord::MirrorStatus(status)]
+            }
+            Report::Timeline => {
+                let timeline = Some(timeline_of(request));
+                let status = MirrorStatus { mirror, timeline, comparison: None };
+                vec![MetadataRecord::MirrorStatus(status)]
+            }
+        };
         Ok(Decision::new(records, RecordMirrorStatusResponse::default()))
     }
 }
 
-/// The records for a report that has no topic ids of the source.
-fn status_records(
-    image: &MetadataImage,
-    mirror: MirrorName,
-    request: &RecordMirrorStatusRequest,
-) -> Vec<MetadataRecord> {
-    if !request.policy_changes.is_empty() || !request.returned_topics.is_empty() {
-        return super::moves::move_records(image, &mirror, request);
+/// What a request reports. Each has only one kind, and the fields of the others are empty.
+enum Report {
+    LastKnown,
+    SourceTopicIds,
+    TopicMoves,
+    LeftBehind,
+    Refusals,
+    Losses,
+    Comparison,
+    Timeline,
+}
+
+impl Report {
+    fn of(request: &RecordMirrorStatusRequest) -> Report {
+        if !request.source_ends.is_empty() || !request.offset_copies.is_empty() {
+            Report::LastKnown
+        } else if !request.source_topic_ids.is_empty() {
+            Report::SourceTopicIds
+        } else if !request.policy_changes.is_empty() || !request.returned_topics.is_empty() {
+            Report::TopicMoves
+        } else if !request.left_groups.is_empty() || !request.group_clashes.is_empty() {
+            Report::LeftBehind
+        } else if !request.refused_members.is_empty() {
+            Report::Refusals
+        } else if !request.losses.is_empty() {
+            Report::Losses
+        } else if !request.comparison.is_empty() {
+            Report::Comparison
+        } else {
+            Report::Timeline
+        }
     }
-    if !request.left_groups.is_empty() || !request.group_clashes.is_empty() {
-        return super::left_behind::records(image, &mirror, request);
-    }
-    if !request.refused_members.is_empty() {
-        return refusal_records(image, &mirror, request);
-    }
-    if !request.losses.is_empty() {
-        return image.loss_records(&mirror, &request.losses);
-    }
+}
+
+fn timeline_of(request: &RecordMirrorStatusRequest) -> Timeline {
     let known = |time_ms: i64| (time_ms >= 0).then_some(time_ms);
-    let status = if request.comparison.is_empty() {
-        let timeline = Timeline {
-            protected_ms: known(request.protected_ms),
-            lapsed_ms: known(request.lapsed_ms),
-            source_written_ms: known(request.source_written_ms),
-        };
-        MirrorStatus { mirror, timeline: Some(timeline), comparison: None }
-    } else {
-        MirrorStatus { mirror, timeline: None, comparison: Some(request.comparison.to_vec()) }
-    };
-    vec![MetadataRecord::MirrorStatus(status)]
+    Timeline {
+        protected_ms: known(request.protected_ms),
+        lapsed_ms: known(request.lapsed_ms),
+        source_written_ms: known(request.source_written_ms),
+    }
 }
 
 /// The records for the refusals that have begun or ended.
