@@ -199,7 +199,7 @@ impl GroupDrain<'_> {
             ..Default::default()
         };
         let status = self.admin.check_source(&topics, check).await?;
-        if !status.errors.is_empty() && !compared.is_empty() {
+        if !status.errors.is_empty() {
             let errors = status.errors.iter().map(Problem::decode);
             return Ok(errors.map(Activity::SourceError).collect());
         }

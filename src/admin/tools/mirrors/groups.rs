@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Result;
-use mirror::MirroringState;
 use operations::admin::MirrorAdmin;
 use operations::groups::{self, GroupComparison, GroupRequest, QUIET_PERIOD};
 use operations::request::LocalRecordsPolicy;
@@ -43,10 +42,14 @@ pub(super) async fn stop(
     }
 
     let commits = Box::pin(GroupCommits::read(admin)).await;
-    let unknown = request.groups.iter().filter(|group| {
-        !commits.is_partial && commits.by_group.get(*group).is_none_or(Vec::is_empty)
-    });
+    let unknown = request
+        .groups
+        .iter()
+        .filter(|group| commits.by_group.get(*group).is_none_or(Vec::is_empty));
     let notes = Messages::uncoded(unknown.map(|group| {
+        if is_unread(&commits, group) {
+            return unread_warning(group);
+        }
         format!(
             "Warning: group {} has no offsets on the destination, so it begins where its \
              auto.offset.reset says. If the name is wrong, undo this with --start --groups.",
@@ -83,14 +86,25 @@ pub(super) async fn start(
 /// Names the groups that a return has not reached, or not in all of their topics.
 async fn warnings_after_return(admin: &MirrorAdmin, request: GroupRequest<'_>) -> Vec<String> {
     let commits = Box::pin(GroupCommits::read(admin)).await;
-    let rows = Box::pin(admin.describe(Some(request.mirror))).await.unwrap_or_default();
-    let stopped = rows.iter().filter(|row| row.is(MirroringState::Stopped));
+    let rows = match Box::pin(admin.describe(Some(request.mirror))).await {
+        Ok(rows) => rows,
+        Err(error) => {
+            return vec![format!(
+                "Warning: a group stays on the destination in stopped topics, and those could not \
+                 be listed: {error}"
+            )];
+        }
+    };
+    let stopped = rows.iter().filter(|row| row.has_left_source());
     let stopped: BTreeSet<_> = stopped.map(|row| row.topic.as_str()).collect();
 
     let warning = |group: &String| {
         let name = printable(group);
+        if is_unread(&commits, group) {
+            return Some(unread_warning(group));
+        }
         let positions = commits.by_group.get(group).map_or(&[][..], Vec::as_slice);
-        if positions.is_empty() && !commits.is_partial {
+        if positions.is_empty() {
             return Some(format!("Warning: group {name} has no offsets on the destination."));
         }
         let topics = positions.iter().map(|position| position.topic.as_str());
@@ -104,6 +118,18 @@ async fn warnings_after_return(admin: &MirrorAdmin, request: GroupRequest<'_>) -
         })
     };
     request.groups.iter().filter_map(warning).collect()
+}
+
+fn is_unread(commits: &GroupCommits, group: &str) -> bool {
+    commits.is_partial && !commits.by_group.contains_key(group)
+}
+
+fn unread_warning(group: &str) -> String {
+    format!(
+        "Warning: the offsets of group {} on the destination could not be read. Check them with \
+         kafka-consumer-groups --describe.",
+        printable(group)
+    )
 }
 
 fn loss(group: &GroupComparison) -> String {
