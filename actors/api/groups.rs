@@ -159,7 +159,6 @@ pub async fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGr
     let group_id = request.group_id.clone();
     let mut member_id = request.member_id.clone();
     let can_start_over = member_id.is_empty() && context.version >= MEMBER_ID_REQUIRED_VERSION;
-    let takes_member_id = can_start_over && request.group_instance_id.is_none();
     let timeout_ms = request.rebalance_timeout_ms.max(request.session_timeout_ms).max(0);
     let rebalance_timeout = Duration::from_millis(u64::from(timeout_ms.unsigned_abs()));
     let delay = context.broker.host.config.groups.initial_rebalance_delay;
@@ -175,10 +174,12 @@ pub async fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGr
     let join = Join { group: &group_id, member_id: &member_id, kind, topics: &topics };
     let checked = joins::check(context, join).await;
     let joined = match checked {
+        // The coordinator would fence a static member whose instance it knows by another id.
+        Ok(()) if joins::is_refused_member_id(&member_id) => Err(ErrorCode::UnknownMemberId),
         Ok(()) => call_for_member(context, &group_id, command, timeout).await,
         // The consumer gets its refusal when it comes back with the id.
-        Err(error) if error.code == Ruling::Refuse.code() && takes_member_id => {
-            member_id = format!("refused-{fresh_id}");
+        Err(error) if error.code == Ruling::Refuse.code() && can_start_over => {
+            member_id = joins::refused_member_id(fresh_id);
             joins::refuse_member_id(context, &group_id, &member_id);
             Err(ErrorCode::MemberIdRequired)
         }

@@ -323,20 +323,21 @@ impl CopiedGroups {
     ) -> Option<(TimestampMs, JoinObjection)> {
         let key = (group.to_owned(), consumer.clone());
         let (time, objection) = self.join_objections.lock().0.get(&key).cloned()?;
-        self.still_applies(image, group, &objection).then_some((time, objection))
+        let applies = self.still_applies(image, group, &objection.mirror, objection.move_number);
+        applies.then_some((time, objection))
     }
 
-    /// Whether the group has not moved since the objection.
+    /// Whether the group has not moved since an objection under this number of its last move.
     pub(crate) fn still_applies(
         &self,
         image: &Arc<MetadataImage>,
         group: &str,
-        objection: &JoinObjection,
+        mirror: &MirrorName,
+        move_number: i32,
     ) -> bool {
-        let mirror = &objection.mirror;
         !image.mirror_exists(mirror)
             || (self.is_selected_by(image, mirror, group)
-                && image.group_move(mirror, group).number == objection.move_number)
+                && image.group_move(mirror, group).number == move_number)
     }
 
     pub(crate) fn has_join_objections(&self) -> bool {
@@ -354,6 +355,11 @@ impl CopiedGroups {
         if let Some((_, topics)) = self.refused_consumers.lock().0.get_mut(&key) {
             topics.retain(|id| !is_forgotten(*id));
         }
+    }
+
+    /// Whether this node has a record of the consumer's refusals, even if none of them is left.
+    pub(crate) fn knows(&self, group: &str, consumer: &ConsumerId) -> bool {
+        self.refused_consumers.lock().0.contains_key(&(group.to_owned(), consumer.clone()))
     }
 
     /// The topics in which a consumer got a final refusal.

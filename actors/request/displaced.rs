@@ -197,7 +197,7 @@ impl DemotedTopicRequest<'_> {
         self.is_on_old_connection() && self.ms_since_demotion() < GRACE_MS
     }
 
-    fn is_on_old_connection(&self) -> bool {
+    pub fn is_on_old_connection(&self) -> bool {
         self.connection.opened_at < self.demoted_at
     }
 

@@ -33,7 +33,7 @@ use raft::acl::{Operation, ResourceType};
 use raft::{MetadataImage, StopState};
 use uuid::Uuid;
 
-use super::ownership::{self, Requester};
+use super::ownership::{self, commits};
 use super::{CALL_TIMEOUT, Query, call_coordinator};
 use crate::api::records::list_offsets::EARLIEST;
 use crate::api::{batching, merging};
@@ -87,10 +87,7 @@ async fn remove_owned(
         }));
     }
 
-    let consumer = ownership::consumer_of(context, request, is_transactional);
-    let requester = consumer.as_ref().map_or(Requester::Outsider, Requester::Consumer);
-    let checked =
-        ownership::check(context, &request.group_id, requester, partitions.clone()).await;
+    let checked = commits::check(context, request, is_transactional, partitions.clone()).await;
     let objections = match checked {
         Ok(objections) if objections.is_empty() => return vec![0; partitions.len()],
         Ok(objections) => objections,
@@ -225,6 +222,13 @@ pub async fn fetch(context: &RequestContext, request: OffsetFetchRequest) -> Off
     let image = host.image();
     let groups = merging::groups(groups_of(request, context.version));
     let mut fetches: Vec<_> = groups.map(|group| Fetch::new(context, &image, group)).collect();
+
+    for fetch in &fetches {
+        let group = &fetch.group.group_id;
+        if fetch.result.is_none() && image.refused_members.has_group(group) {
+            Box::pin(commits::note_read(context, group)).await;
+        }
+    }
 
     if fetches.len() > 1 {
         fetch_together(context, &mut fetches, requires_stable).await;

@@ -1,7 +1,9 @@
 //! Keeps clients from changing the offsets that a mirror's source owns. Every such request passes
 //! through here. This file collects the facts, and `mirror::offset_ownership` decides.
 
+pub(super) mod commits;
 pub(super) mod joins;
+mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -175,7 +177,7 @@ pub(super) async fn prepare_deletion(
 
 /// The consumer that has sent a commit, if it is one. A commit without a member id may also be a
 /// tool's, but only a consumer has read its offsets first, or knows its records' leader epochs.
-pub(super) fn consumer_of(
+fn consumer_of(
     context: &RequestContext,
     request: &OffsetCommitRequest,
     is_transactional: bool,
@@ -214,6 +216,12 @@ fn register_consumer(context: &RequestContext) -> Option<ConsumerId> {
 /// Whether a topic is a copy whose stop has not been requested.
 fn is_running(image: &MetadataImage, topic: TopicId) -> bool {
     image.topics.by_id(topic).is_some_and(|topic| topic.is_running())
+}
+
+fn are_all_copies(image: &MetadataImage, partitions: &[TopicIdPartition]) -> bool {
+    partitions.iter().all(|id| {
+        image.mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only())
+    })
 }
 
 /// All partitions of those topics that exist.

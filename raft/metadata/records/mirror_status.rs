@@ -66,6 +66,7 @@ pub struct MirrorLeftBehind {
 pub struct MirrorRefusedMember {
     pub mirror: MirrorName,
     pub group: String,
+    /// Or a name that a broker has made up: `actors/api/groups/ownership/stored.rs` lists them.
     pub member_id: String,
     /// The number of the group's last move before it.
     pub move_number: i32,

@@ -53,7 +53,7 @@ pub use commands::{
 };
 pub use consumer::{Assignor, ConsumerLimits};
 use consumer::{Consumer, ConsumerGroup};
-pub use consumer_protocol::topics_of_join;
+pub use consumer_protocol::{topics_of_join, topics_of_subscription};
 pub use disruption::STREAMS_ASSIGNOR;
 use group::{ClassicMember, Group, GroupState};
 pub use group_filter::GroupFilter;

@@ -13,14 +13,18 @@ use protocol::messages::alter_share_group_offsets_request::{
 };
 use protocol::messages::describe_share_group_offsets_request as describe;
 use protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
 use protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
 use protocol::messages::{
-    AlterShareGroupOffsetsRequest, DeleteGroupsRequest, DeleteMirrorRequest,
-    DescribeMirrorDetailsRequest, DescribeShareGroupOffsetsRequest, JoinGroupRequest,
-    MoveMirrorGroupsRequest, OffsetDeleteRequest, ShareFetchRequest, ShareGroupHeartbeatRequest,
+    AlterShareGroupOffsetsRequest, ConsumerGroupHeartbeatRequest, DeleteGroupsRequest,
+    DeleteMirrorRequest, DescribeMirrorDetailsRequest, DescribeShareGroupOffsetsRequest,
+    JoinGroupRequest, MoveMirrorGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest,
+    ShareFetchRequest, ShareGroupHeartbeatRequest,
 };
 use tokio::time::sleep;
 
@@ -319,6 +323,10 @@ fn clash_of_a_moved_group_outlasts_restarts_until_a_move_settles_it() {
 
 /// Joins [`GROUP`] as a classic consumer, and returns the code and the member id of the response.
 async fn join(site: &Site, member_id: &str) -> (ErrorCode, String) {
+    join_as(site, member_id, None).await
+}
+
+async fn join_as(site: &Site, member_id: &str, instance: Option<&str>) -> (ErrorCode, String) {
     // One topic and no user data, as kafka-go sends them: version 1, without its owned partitions.
     let mut subscription = BytesMut::new();
     subscription.put_i16(1);
@@ -330,6 +338,7 @@ async fn join(site: &Site, member_id: &str) -> (ErrorCode, String) {
     let request = JoinGroupRequest {
         group_id: GROUP.into(),
         member_id: member_id.into(),
+        group_instance_id: instance.map(str::to_owned),
         session_timeout_ms: 10_000,
         rebalance_timeout_ms: 10_000,
         protocol_type: "consumer".into(),
@@ -353,8 +362,7 @@ fn classic_consumer_is_made_to_join_again_and_again_during_an_outage() {
             assert_eq!(join(standby, "").await, (ErrorCode::UnknownMemberId, String::new()));
         }
 
-        standby.stop().await;
-        standby.wait_for("STOPPED", |row| row.state == "STOPPED").await;
+        stop(standby).await;
         let (code, member_id) = join(standby, "").await;
         assert_eq!(code, ErrorCode::MemberIdRequired);
         assert_eq!(join(standby, &member_id).await.0, ErrorCode::None);
@@ -368,8 +376,7 @@ fn trial_stays_refused_by_a_new_coordinator_until_its_group_moves() {
         assert_eq!(code, ErrorCode::MemberIdRequired);
         assert_eq!(join(standby, &trial).await.0, ErrorCode::GroupAuthorizationFailed);
 
-        standby.stop().await;
-        standby.wait_for("STOPPED", |row| row.state == "STOPPED").await;
+        stop(standby).await;
         pair::restart(standby, Crash::Kill).await;
         assert_eq!(join(standby, &trial).await.0, ErrorCode::GroupAuthorizationFailed);
 
@@ -381,5 +388,133 @@ fn trial_stays_refused_by_a_new_coordinator_until_its_group_moves() {
         let delete = async || accepted(standby.call_any(request.clone()).await?.error_code);
         retry("the mirror's deletion", delete).await;
         assert_eq!(join(standby, &trial).await.0, ErrorCode::UnknownMemberId);
+    });
+}
+
+async fn stop(site: &Site) {
+    site.stop().await;
+    site.wait_for("STOPPED", |row| row.state == "STOPPED").await;
+}
+
+#[test]
+fn static_trial_stays_refused_by_a_new_coordinator_but_its_successor_is_not() {
+    run(false, async |Pair { standby, .. }: &mut Pair| {
+        let instance = Some("instance");
+        let (code, trial) = join_as(standby, "", instance).await;
+        assert_eq!(code, ErrorCode::MemberIdRequired);
+        let refused = ErrorCode::GroupAuthorizationFailed;
+        assert_eq!(join_as(standby, &trial, instance).await.0, refused);
+
+        stop(standby).await;
+        pair::restart(standby, Crash::Kill).await;
+        assert_eq!(join_as(standby, &trial, instance).await.0, refused);
+        assert_eq!(join_as(standby, "", instance).await.0, ErrorCode::None);
+
+        move_here(standby, GROUP).await;
+        assert_eq!(join_as(standby, &trial, instance).await.0, ErrorCode::UnknownMemberId);
+    });
+}
+
+/// Commits offset 3 as a consumer, until the code is final. Without a member id, it is one that
+/// uses `assign()`.
+async fn commit_as(site: &Site, member_id: &str, epoch: i32) -> ErrorCode {
+    let partitions = vec![OffsetCommitRequestPartition {
+        committed_offset: 3,
+        committed_leader_epoch: 0,
+        ..Default::default()
+    }];
+    retry("a commit", async || {
+        let topic_id = site.topic_id()?.0;
+        let partitions = partitions.clone();
+        let request = OffsetCommitRequest {
+            group_id: GROUP.into(),
+            member_id: member_id.into(),
+            generation_id_or_member_epoch: epoch,
+            topics: vec![OffsetCommitRequestTopic { topic_id, partitions, ..Default::default() }],
+            ..Default::default()
+        };
+        let response = site.call_any(request).await?;
+        let code = ErrorCode::from_code(response.topics[0].partitions[0].error_code);
+        if code.is_retriable() { Err(format!("{code:?}")) } else { Ok(code) }
+    })
+    .await
+}
+
+/// Joins [`GROUP`] in the consumer protocol, and returns the code and the member's epoch.
+async fn subscribe(site: &Site, member_id: &str, topics: &[&str]) -> (ErrorCode, i32) {
+    let request = ConsumerGroupHeartbeatRequest {
+        group_id: GROUP.into(),
+        member_id: member_id.into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(topics.iter().map(ToString::to_string).collect()),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let response = retry("a join", async || site.call_any(request.clone()).await).await;
+    (ErrorCode::from_code(response.error_code), response.member_epoch)
+}
+
+#[test]
+fn trial_with_assign_stays_refused_by_a_new_coordinator_until_it_reads_its_offsets() {
+    run(false, async |Pair { standby, .. }: &mut Pair| {
+        assert_eq!(commit_as(standby, "", -1).await, ErrorCode::GroupAuthorizationFailed);
+        stop(standby).await;
+        pair::restart(standby, Crash::Kill).await;
+        assert_eq!(commit_as(standby, "", -1).await, ErrorCode::GroupAuthorizationFailed);
+
+        pair::restart(standby, Crash::Kill).await;
+        assert_eq!(standby.committed(0).await, Some(1));
+        pair::restart(standby, Crash::Kill).await;
+        assert_eq!(commit_as(standby, "", -1).await, ErrorCode::None);
+    });
+}
+
+#[test]
+fn trial_that_also_reads_an_own_topic_is_removed_by_a_new_coordinator_after_the_stop() {
+    run(false, async |Pair { standby, .. }: &mut Pair| {
+        standby.create_topic("own", 1).await;
+        let (code, epoch) = subscribe(standby, "trial", &[TOPIC, "own"]).await;
+        assert_eq!(code, ErrorCode::None);
+        assert_eq!(commit_as(standby, "trial", epoch).await, ErrorCode::GroupAuthorizationFailed);
+
+        stop(standby).await;
+        pair::restart(standby, Crash::Kill).await;
+        assert_eq!(commit_as(standby, "trial", epoch).await, ErrorCode::UnknownMemberId);
+        assert_eq!(standby.committed(0).await, Some(1));
+
+        let (_, epoch) = subscribe(standby, "trial", &[TOPIC, "own"]).await;
+        pair::restart(standby, Crash::Kill).await;
+        assert_eq!(commit_as(standby, "trial", epoch).await, ErrorCode::None);
+    });
+}
+
+#[test]
+fn member_that_runs_through_a_start_is_removed_and_waits_for_the_next_stop() {
+    run(false, async |Pair { standby, .. }: &mut Pair| {
+        stop(standby).await;
+        let (_, epoch) = subscribe(standby, "real", &[TOPIC]).await;
+        assert_eq!(commit_as(standby, "real", epoch).await, ErrorCode::None);
+        standby.start(Start::Keep).await;
+        sleep(COPIES).await;
+        assert_eq!(standby.committed(0).await, Some(1), "it repeats records, and skips none");
+        assert_eq!(commit_as(standby, "real", epoch).await, ErrorCode::UnknownMemberId);
+
+        // Longer than a consumer waits after an outage. Some clients take a new member id.
+        pair::restart(standby, Crash::Kill).await;
+        for member_id in ["real", "renamed"] {
+            sleep(10 * COPIES).await;
+            let (code, _) = subscribe(standby, member_id, &[TOPIC]).await;
+            assert_eq!(code, ErrorCode::CoordinatorLoadInProgress);
+        }
+
+        stop(standby).await;
+        let (_, epoch) = subscribe(standby, "renamed", &[TOPIC]).await;
+        assert_eq!(commit_as(standby, "renamed", epoch).await, ErrorCode::None);
+
+        // Once it has worked again, the same client can be a trial.
+        standby.start(Start::Keep).await;
+        sleep(20 * COPIES).await;
+        let (code, _) = subscribe(standby, "trial", &[TOPIC]).await;
+        assert_eq!(code, ErrorCode::GroupAuthorizationFailed);
     });
 }

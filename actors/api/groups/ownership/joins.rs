@@ -6,21 +6,23 @@ use std::sync::Arc;
 
 use mirror::offset_ownership::{Applicant, Ruling, rule_on_join};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{TopicId, TopicIdPartition};
-use protocol::messages::RecordMirrorStatusRequest;
-use protocol::messages::record_mirror_status_request::RefusedMember;
+use protocol::ids::TopicId;
 use raft::MetadataImage;
+use uuid::Uuid;
 
-use super::{Requester, partitions_of, register_consumer, remove_member};
+use super::{
+    Requester, are_all_copies, is_running, partitions_of, register_consumer, remove_member, stored,
+};
 use crate::api::groups::GroupError;
 use crate::host::Host;
 use crate::host::copied_groups::{ConsumerId, JoinObjection};
-use crate::mirrors::history;
 use crate::request::context::RequestContext;
 
 /// For how long a consumer goes on waiting after the source has returned, or a drain has ended. A
 /// source that is failing often comes back for a moment.
 const WAIT_TIMEOUT_MS: i64 = 60_000;
+
+const REFUSED_PREFIX: &str = "refused:";
 
 const REFUSAL_MESSAGE: &str = "This group belongs to the source of a mirror. Use another \
     group.id for a trial, or move the group with kafka-mirrors --stop --groups. If its topics \
@@ -78,7 +80,7 @@ pub(in crate::api::groups) async fn check(
 
     let ruling = Box::pin(rule(context, &join)).await?;
     match ruling {
-        Ruling::Accept => Box::pin(lift_refusal(&context.broker.host, &join)).await,
+        Ruling::Accept => Box::pin(note_admission(context, &join)).await,
         Ruling::Refuse => Box::pin(store_refusal(&context.broker.host, &join)).await,
         Ruling::Retry => {}
     }
@@ -86,6 +88,9 @@ pub(in crate::api::groups) async fn check(
     match ruling {
         Ruling::Accept => Ok(()),
         Ruling::Retry | Ruling::Refuse if join.kind == JoinKind::Heartbeat => {
+            if let Some(topic) = join.topics.iter().find_map(|name| image.topics.id_of(name)) {
+                Box::pin(stored::let_wait(context, join.group, topic)).await;
+            }
             Box::pin(remove_member(context, join.group, join.member_id)).await?;
             Err(ErrorCode::UnknownMemberId.into())
         }
@@ -115,6 +120,9 @@ async fn rule(context: &RequestContext, join: &Join<'_>) -> Result<Ruling, Error
         Some((_, objection)) if objection.ruling == Ruling::Refuse => Applicant::Refused,
         Some((time, _)) if host.clock.now().0 - time.0 < WAIT_TIMEOUT_MS => Applicant::Patient,
         _ if matches!(join.kind, JoinKind::Rejoin | JoinKind::Heartbeat) => Applicant::Patient,
+        _ if stored::get(host, join.group, &stored::waiting_name(context)).is_some() => {
+            Applicant::Patient
+        }
         _ => Applicant::New,
     };
 
@@ -174,68 +182,59 @@ pub(in crate::api::groups) fn refuse_member_id(context: &RequestContext, group: 
     host.copied_groups.record_join(group, &member, objection, host.clock.now());
 }
 
+/// The member id for a classic consumer that is refused. No coordinator makes one of this form.
+pub(in crate::api::groups) fn refused_member_id(fresh_id: Uuid) -> String {
+    format!("{REFUSED_PREFIX}{fresh_id}")
+}
+
+pub(in crate::api::groups) fn is_refused_member_id(member_id: &str) -> bool {
+    member_id.strip_prefix(REFUSED_PREFIX).is_some_and(|id| Uuid::try_parse(id).is_ok())
+}
+
 /// The refusal of a member that any coordinator has stored, unless its group has moved since.
 fn stored_refusal(host: &Host, join: &Join<'_>) -> Option<JoinObjection> {
-    let image = host.image();
-    let stored = image.refused_members.get(join.group, join.member_id)?;
-    let refusal = JoinObjection {
+    let entry = stored::get(host, join.group, join.member_id)?;
+    Some(JoinObjection {
         ruling: Ruling::Refuse,
-        topics: BTreeSet::from([stored.topic_id]),
-        mirror: stored.mirror.clone(),
-        move_number: stored.move_number,
-    };
-    host.copied_groups.still_applies(&image, join.group, &refusal).then_some(refusal)
-}
-
-/// Has the controller store a member's refusal. If that fails, its next join tries again.
-async fn store_refusal(host: &Arc<Host>, join: &Join<'_>) {
-    let image = host.image();
-    if !image.has_mirror_ownership_formats() || stored_refusal(host, join).is_some() {
-        return;
-    }
-    let member = ConsumerId::Member(join.member_id.to_owned());
-    if let Some((_, refusal)) = host.copied_groups.join_objection(&image, join.group, &member)
-        && let Some(topic) = refusal.topics.first()
-    {
-        let refused_members = vec![RefusedMember {
-            group: join.group.to_owned(),
-            member_id: join.member_id.to_owned(),
-            move_number: refusal.move_number,
-            topic_id: topic.0,
-            is_lifted: false,
-        }];
-        let mirror = refusal.mirror.to_string();
-        let status = RecordMirrorStatusRequest { mirror, refused_members, ..Default::default() };
-        history::record_status(host, status).await;
-    }
-}
-
-/// Erases the refusal of a member whose group has moved. It would otherwise count again once the
-/// mirror is deleted.
-async fn lift_refusal(host: &Arc<Host>, join: &Join<'_>) {
-    let image = host.image();
-    let Some(stored) = image.refused_members.get(join.group, join.member_id) else { return };
-    if stored_refusal(host, join).is_some() {
-        return;
-    }
-
-    let member = ConsumerId::Member(stored.member_id.clone());
-    host.copied_groups.record_join(join.group, &member, None, host.clock.now());
-    let refused_members = vec![RefusedMember {
-        group: stored.group.clone(),
-        member_id: stored.member_id.clone(),
-        is_lifted: true,
-        ..Default::default()
-    }];
-    let mirror = stored.mirror.to_string();
-    let status = RecordMirrorStatusRequest { mirror, refused_members, ..Default::default() };
-    history::record_status(host, status).await;
-}
-
-fn are_all_copies(image: &MetadataImage, partitions: &[TopicIdPartition]) -> bool {
-    partitions.iter().all(|id| {
-        image.mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only())
+        topics: BTreeSet::from([entry.topic_id]),
+        mirror: entry.mirror,
+        move_number: entry.move_number,
     })
+}
+
+/// Has the controller store a member's refusal.
+async fn store_refusal(host: &Arc<Host>, join: &Join<'_>) {
+    let member = ConsumerId::Member(join.member_id.to_owned());
+    let refusal = host.copied_groups.join_objection(&host.image(), join.group, &member);
+    if let Some(topic) = refusal.and_then(|(_, refusal)| refusal.topics.first().copied()) {
+        stored::add(host, join.group, vec![(join.member_id.to_owned(), topic)]).await;
+    }
+}
+
+/// Erases what is known of a consumer that can join. The refusal of one whose group has moved
+/// would otherwise count again once the mirror is deleted.
+async fn note_admission(context: &RequestContext, join: &Join<'_>) {
+    let host = &context.broker.host;
+    let image = host.image();
+    let member = ConsumerId::Member(join.member_id.to_owned());
+    if join.kind == JoinKind::New {
+        // It begins at the stored offsets.
+        host.copied_groups.forget_refusals(join.group, &member, |_| true);
+    }
+
+    let mut ended = Vec::new();
+    if let Some(entry) = image.refused_members.get(join.group, join.member_id)
+        && !stored::applies(host, entry)
+    {
+        host.copied_groups.record_join(join.group, &member, None, host.clock.now());
+        ended.push(entry.clone());
+    }
+    if let Some(entry) = image.refused_members.get(join.group, &stored::waiting_name(context))
+        && !(is_running(&image, entry.topic_id) && stored::applies(host, entry))
+    {
+        ended.push(entry.clone());
+    }
+    stored::lift(host, ended).await;
 }
 
 fn objection(

@@ -32,9 +32,17 @@ pub(super) fn parse_subscription(bytes: &Bytes) -> Option<ConsumerProtocolSubscr
 /// The topics that a classic member subscribes to; none unless it is a consumer.
 #[must_use]
 pub fn topics_of_join(request: &JoinGroupRequest) -> Vec<String> {
-    let protocol = request.protocols.first().filter(|_| request.protocol_type == PROTOCOL_TYPE);
+    let Some(protocol) = request.protocols.first() else { return Vec::new() };
+    topics_of_subscription(&request.protocol_type, &protocol.metadata)
+}
+
+/// The same, from a member's metadata.
+#[must_use]
+pub fn topics_of_subscription(protocol_type: &str, metadata: &Bytes) -> Vec<String> {
+    if protocol_type != PROTOCOL_TYPE {
+        return Vec::new();
+    }
     // kafka-go declares version 1, but sends only the fields of version 0.
-    let subscription: Option<ConsumerProtocolSubscription> =
-        protocol.and_then(|protocol| parse_up_to(&protocol.metadata, 0));
+    let subscription: Option<ConsumerProtocolSubscription> = parse_up_to(metadata, 0);
     subscription.map(|subscription| subscription.topics).unwrap_or_default()
 }
