@@ -109,8 +109,10 @@ impl Application {
             if matches!(state, State::Due(time) if *time <= Instant::now()) {
                 let number = *number;
                 self.record_change(number, InstanceChange::Started);
-                let log =
-                    self.logs.open(number).context("cannot save the application's output")?;
+                let log = self
+                    .logs
+                    .begin_process(number)
+                    .context("cannot save the application's output")?;
                 self.instances[index].state = State::Running(self.launcher.start(number, log)?);
             }
         }
@@ -247,7 +249,11 @@ impl Application {
     }
 
     fn record_change(&mut self, instance: usize, change: InstanceChange) {
+        let last_lines = change.is_exit().then(|| self.logs.last_lines_of_process(instance));
         self.logs.append_note(instance, &format!("{} {change}", time_of_day(now_ms())));
         self.recorder.record(Event::Instance { instance, change });
+        if let Some(lines) = last_lines {
+            self.recorder.record(Event::LastLines(lines));
+        }
     }
 }

@@ -308,6 +308,7 @@ impl History {
             | Event::CallsSpared { .. }
             | Event::CallFailed { .. }
             | Event::Instance { .. }
+            | Event::LastLines(_)
             | Event::TransactionEnded { .. }
             | Event::Lagged { .. } => {}
         }

@@ -3,6 +3,7 @@
 pub mod baseline;
 mod case;
 pub mod causes;
+pub mod exits;
 pub mod findings;
 pub mod first_round;
 mod foreign;
@@ -18,10 +19,11 @@ use std::collections::BTreeSet;
 use client::text::plural;
 
 use crate::history::History;
-use crate::history::event::{Event, HistoryEntry};
+use crate::history::event::{Event, HistoryEntry, InstanceChange};
 use crate::ids::Number;
 use crate::plan::FindingKind;
 use case::Case;
+use exits::OwnExit;
 use findings::TestFinding;
 use outcome::{ScenarioOutcome, ScenarioResult, Violation};
 use story::InputStory;
@@ -59,7 +61,17 @@ impl Judge {
                 }
             }
             (Event::Abandoned, _) => self.current = first_round::failure(&self.history),
-            (Event::Instance { .. }, _) => self.withdraw_late(),
+            (Event::Instance { instance, change }, _) => {
+                self.withdraw_late();
+                if let InstanceChange::Exited(status) = change {
+                    self.note_exit(entry.time_ms, *instance, status);
+                }
+            }
+            (Event::LastLines(lines), _) => {
+                if let Some(exit) = self.outcome.exits.last_mut() {
+                    exit.last_lines.clone_from(lines);
+                }
+            }
             (Event::ScenarioBegan(name), current) => {
                 self.outcome.blocked_scenarios += usize::from(self.history.is_blocked);
                 let mut planned = self.history.plan.scenarios.iter();
@@ -98,6 +110,21 @@ impl Judge {
             Some(result) => result.warnings.push(warning.to_owned()),
             None => self.outcome.warnings.push(warning.to_owned()),
         }
+    }
+
+    fn note_exit(&mut self, time_ms: f64, instance: usize, status: &str) {
+        if let Some(result) = &mut self.current {
+            result.exits += 1;
+        }
+        let latest = self.current.as_ref().or(self.outcome.scenarios.last());
+        let scenario = latest.map_or(first_round::NAME, |result| &result.scenario.name).to_owned();
+        self.outcome.exits.push(OwnExit {
+            scenario,
+            time_ms,
+            instance: self.history.plan.instance_name(instance),
+            status: status.to_owned(),
+            last_lines: Vec::new(),
+        });
     }
 
     /// Reports what the round without faults has shown, if the scenarios can run in spite of it.

@@ -29,6 +29,8 @@ pub struct Logs {
     /// For each instance of this run, how long its file was at some times of this round. The
     /// round's beginning has the time 0.
     lengths: BTreeMap<usize, Vec<(f64, u64)>>,
+    /// For each instance, where the output of its latest process begins.
+    starts: BTreeMap<usize, u64>,
 }
 
 impl Logs {
@@ -36,16 +38,24 @@ impl Logs {
         Logs {
             paths: file_names(plan).map(|name| directory.join(name)).collect(),
             lengths: BTreeMap::new(),
+            starts: BTreeMap::new(),
         }
     }
 
     /// Opens an instance's file for appending. The first call removes an earlier run's output.
-    pub fn open(&mut self, instance: usize) -> io::Result<File> {
+    fn open(&mut self, instance: usize) -> io::Result<File> {
         let file = OpenOptions::new().create(true).append(true).open(&self.paths[instance - 1])?;
         if let Entry::Vacant(entry) = self.lengths.entry(instance) {
             entry.insert(vec![(0.0, 0)]);
             file.set_len(0)?;
         }
+        Ok(file)
+    }
+
+    /// Opens an instance's file for a new process.
+    pub fn begin_process(&mut self, instance: usize) -> io::Result<File> {
+        let file = self.open(instance)?;
+        self.starts.insert(instance, length(&self.paths[instance - 1]));
         Ok(file)
     }
 
@@ -94,7 +104,16 @@ impl Logs {
     }
 
     pub fn last_lines(&self, instance: usize) -> Vec<String> {
-        let start = length(&self.paths[instance - 1]).saturating_sub(TAIL_BYTES);
+        self.last_lines_from(instance, 0)
+    }
+
+    /// Leaves out what the instance had printed before its latest start.
+    pub fn last_lines_of_process(&self, instance: usize) -> Vec<String> {
+        self.last_lines_from(instance, self.starts.get(&instance).copied().unwrap_or(0))
+    }
+
+    fn last_lines_from(&self, instance: usize, start: u64) -> Vec<String> {
+        let start = length(&self.paths[instance - 1]).saturating_sub(TAIL_BYTES).max(start);
         last_lines(self.lines(instance, start).collect::<Vec<_>>().join("\n").as_bytes())
     }
 
@@ -150,5 +169,16 @@ mod tests {
         assert_eq!(logs.about("4712", 2.0), ["| ValueError: no id"]);
         writeln!(logs.open(2).unwrap(), "fatal: fenced").unwrap();
         assert_eq!(logs.about("4712", 2.0), ["| ValueError: no id", "| fatal: fenced"]);
+    }
+
+    #[test]
+    fn process_is_not_quoted_with_the_lines_of_its_predecessor() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut logs =
+            Logs::new(&TestPlan { instances: 1, ..TestPlan::default() }, directory.path());
+        writeln!(logs.begin_process(1).unwrap(), "first").unwrap();
+        writeln!(logs.begin_process(1).unwrap(), "second").unwrap();
+        assert_eq!(logs.last_lines_of_process(1), ["| second"]);
+        assert_eq!(logs.last_lines(1), ["| first", "| second"]);
     }
 }

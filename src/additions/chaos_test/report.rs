@@ -15,8 +15,9 @@ use tools::terminal_width;
 use wording::text::printable;
 
 use crate::history::event::Event;
+use crate::judge::exits::OwnExit;
 use crate::judge::outcome::{ScenarioOutcome, ScenarioResult, ScenarioStatus, Violation};
-use crate::judge::{Judge, first_round};
+use crate::judge::{Judge, exits, first_round};
 use crate::plan::{FindingKind, PlannedScenario, TestPlan};
 use crate::scenarios;
 use stories::PrintedStories;
@@ -134,6 +135,7 @@ impl Printer {
                 lines.push([vec![sentence], also_found].concat().join(" "));
             }
         }
+        lines.extend(exits::overview(&outcome.exits));
         let verdict = outcome.verdict().1;
         let is_in_verdict =
             |note: &String| note.strip_prefix(WARNING).is_some_and(|text| verdict.contains(text));
@@ -227,10 +229,11 @@ fn ending_json(judge: &Judge, files: Option<(&str, &Path)>) -> String {
     let failures: Vec<_> = stories::failures(outcome)
         .map(|failure| failure_value(failure.result, failure.violation))
         .collect();
+    let exits: Vec<_> = outcome.exits.iter().map(exit_value).collect();
     let value = json!({
         "test": judge.history().plan.name, "left_out": judge.history().left_out,
         "verdict": status, "summary": verdict, "error": outcome.gap, "failures": failures,
-        "warnings": outcome.all_warnings(), "learned": outcome.baseline.learned,
+        "exits": exits, "warnings": outcome.all_warnings(), "learned": outcome.baseline.learned,
         "outage_seconds": outcome.outage.map(|outage| outage.as_secs_f64()),
         "never_broken": outcome.never_broken, "passed": outcome.count(ScenarioStatus::Passed),
         "failed": outcome.count(ScenarioStatus::Failed),
@@ -249,6 +252,13 @@ fn scenario_value(result: &ScenarioResult) -> Value {
         "scenario": result.scenario.name, "status": status, "summary": summary,
         "records": result.records, "seconds": result.seconds(), "lag_cost": result.lag_cost,
         "failures": failures, "tolerated": result.tolerated, "warnings": result.warnings,
+    })
+}
+
+fn exit_value(exit: &OwnExit) -> Value {
+    json!({
+        "scenario": exit.scenario, "instance": exit.instance, "status": exit.status,
+        "last_lines": exit.last_lines,
     })
 }
 

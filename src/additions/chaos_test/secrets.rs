@@ -62,7 +62,9 @@ impl Secrets {
                 for_each_text(&mut value, &mut |text| *text = without_passwords(text));
                 *plan = serde_json::from_value(value).expect("only texts have changed");
             }
-            Event::Printed { lines, .. } | Event::Verified { failure: Some(lines) } => {
+            Event::Printed { lines, .. }
+            | Event::LastLines(lines)
+            | Event::Verified { failure: Some(lines) } => {
                 for line in lines {
                     self.hide(line);
                 }

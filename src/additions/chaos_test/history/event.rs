@@ -206,6 +206,8 @@ pub enum Event {
         record: Number,
         lines: Vec<String>,
     },
+    /// The instance that has just exited had printed these lines last.
+    LastLines(Vec<String>),
     /// Neither a restart nor skipping input has got the application going.
     Blocked,
     /// The application has caught up on a standby. That had lacked the commits or the results of

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::baseline::{Baseline, shared_line};
 use super::causes::KnownCause;
+use super::exits::{self, OwnExit};
 use super::findings::TestFinding;
 use super::story::InputStory;
 use super::{first_round, order};
@@ -24,6 +25,8 @@ const LEADER_CRASH: &str = "leader-crash";
 pub struct ScenarioOutcome {
     pub baseline: Baseline,
     pub scenarios: Vec<ScenarioResult>,
+    /// Oldest first.
+    pub exits: Vec<OwnExit>,
     /// Those outside any round.
     pub warnings: Vec<String>,
     /// Why the run has ended early, or else why it must not pass although it has no failures.
@@ -54,6 +57,8 @@ pub struct ScenarioResult {
     pub ended_ms: f64,
     /// How many valid records were written.
     pub records: usize,
+    /// How often an instance has exited by itself.
+    pub exits: usize,
     /// Why the scenario was not exercised.
     pub miss: Option<String>,
     /// Why it could not be judged.
@@ -126,11 +131,19 @@ impl ScenarioResult {
             (_, Some(reason), _) => (ScenarioStatus::NotChecked, reason.clone()),
             (Some(accepted), ..) => (ScenarioStatus::Accepted, accepted.finding.summary()),
             (.., Some(reason)) => (ScenarioStatus::NotExercised, reason.clone()),
-            _ if self.tolerated.is_empty() => {
-                (ScenarioStatus::Passed, plural(self.records, "record"))
-            }
-            _ => (ScenarioStatus::Passed, self.tolerated.join(", ")),
+            _ => (ScenarioStatus::Passed, self.passing_summary()),
         }
+    }
+
+    fn passing_summary(&self) -> String {
+        let mut parts = self.tolerated.clone();
+        if parts.is_empty() {
+            parts.push(plural(self.records, "record"));
+        }
+        if self.exits > 0 {
+            parts.push(format!("but it exited {}", plural(self.exits, "time")));
+        }
+        parts.join(", ")
     }
 
     pub fn seconds(&self) -> f64 {
@@ -189,6 +202,10 @@ impl ScenarioOutcome {
             self.gap = None;
         } else if self.with_faults().next().is_some() {
             self.never_broken = Some(self.never_broken(history));
+        }
+        if !history.was_ready && self.with_faults().next().is_none() {
+            // The reason for such an early end already quotes the application.
+            self.exits.clear();
         }
         self.outage = history.has_had_outage.then_some(history.plan.outage);
         self.longest_outage = history.longest_outage.filter(|time| *time > history.plan.outage);
@@ -366,6 +383,9 @@ impl ScenarioOutcome {
             sentences.push(format!(" A pool of connections may have hidden the outage{ending}"));
         }
         sentences.extend(self.blind_spots.iter().map(|sentence| format!(" {sentence}")));
+        if !self.exits.is_empty() {
+            sentences.push(format!(" The application {}.", exits::clause(self.exits.iter())));
+        }
         sentences.concat()
     }
 }

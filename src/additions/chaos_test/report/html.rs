@@ -5,6 +5,7 @@ use client::text::plural;
 use super::stories::{self, Bug, Failure};
 use super::{details, escaped, limits, notes};
 use crate::history::time_of_day;
+use crate::judge::exits::{OwnExit, overview};
 use crate::judge::outcome::{ScenarioOutcome, ScenarioResult, ScenarioStatus};
 use crate::judge::story::Moment;
 use crate::plan::TestPlan;
@@ -29,11 +30,25 @@ pub(super) fn page(plan: &TestPlan, outcome: &ScenarioOutcome, logs: &[String]) 
     format!(
         "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\">\n\
          <title>heliograph chaos test</title>\n<style>\n{STYLE}</style>\n<h1>{}</h1>\n\
-         <p><code>{}</code></p>\n{sections}{}{}</html>\n",
+         <p><code>{}</code></p>\n{sections}{}{}{}</html>\n",
         escaped(&outcome.verdict().1),
         escaped(&[&plan.command[..], &plan.services].concat().join(" ")),
+        exits(outcome),
         scenarios(outcome),
         paragraphs(&[notes(outcome), limits(outcome)].concat()),
+    )
+}
+
+fn exits(outcome: &ScenarioOutcome) -> String {
+    if outcome.exits.is_empty() {
+        return String::new();
+    }
+    let each: Vec<_> = outcome.exits.iter().flat_map(OwnExit::describe).collect();
+    format!(
+        "<h2>Exits</h2>\n<pre>{}</pre>\n\
+         <details><summary>Each exit, with its time</summary>\n<pre>{}</pre></details>\n",
+        escaped(&overview(&outcome.exits).join("\n")),
+        escaped(&each.join("\n")),
     )
 }
 
