@@ -1,5 +1,6 @@
 //! Runs the instances of the user's application, and restarts those that exit.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -24,6 +25,9 @@ pub struct Application {
     pub target: Option<usize>,
     /// At least 1.
     services: usize,
+    /// How many instances all services have together, unless a scenario changes that.
+    planned: usize,
+    /// In the order of their numbers.
     instances: Vec<Instance>,
     recorder: Rc<Recorder>,
 }
@@ -74,13 +78,28 @@ impl Application {
     ) -> Application {
         let logs = Logs::new(plan, directory);
         let services = plan.services.len().max(1);
-        let instances = (1..=services * usize::from(plan.instances)).map(Instance::due).collect();
-        Application { launcher, logs, target: None, services, instances, recorder }
+        let planned = services * usize::from(plan.instances);
+        let instances = (1..=planned).map(Instance::due).collect();
+        Application { launcher, logs, target: None, services, planned, instances, recorder }
     }
 
-    /// Adds an instance of the target.
-    pub fn add_instance(&mut self) {
-        self.instances.push(Instance::due(self.instances.len() + 1 + self.target.unwrap_or(0)));
+    /// The number of the target's first instance.
+    pub fn first_instance(&self) -> usize {
+        1 + self.target.unwrap_or(0)
+    }
+
+    /// The number for an instance of the target beyond the planned ones.
+    pub fn spare_instance(&self) -> usize {
+        self.planned + self.first_instance()
+    }
+
+    pub fn add_instance(&mut self, number: usize) {
+        self.instances.push(Instance::due(number));
+        self.instances.sort_by_key(|instance| instance.number);
+    }
+
+    fn index_of(&self, number: usize) -> Option<usize> {
+        self.instances.iter().position(|instance| instance.number == number)
     }
 
     /// The indexes of the target's instances.
@@ -92,14 +111,28 @@ impl Application {
             .collect()
     }
 
-    /// Kills the newest instance for good.
-    pub fn remove_instance(&mut self) -> Result<()> {
-        let Some(mut instance) = self.instances.pop() else { return Ok(()) };
+    /// Kills an instance for good.
+    pub fn remove_instance(&mut self, number: usize) -> Result<()> {
+        let Some(index) = self.index_of(number) else { return Ok(()) };
+        let mut instance = self.instances.remove(index);
         if let Some(process) = instance.state.process() {
             process.kill()?;
+            self.record_change(number, InstanceChange::Killed);
         }
-        self.record_change(instance.number, InstanceChange::Killed);
         Ok(())
+    }
+
+    /// Returns to the planned instances, and returns whether that has changed anything.
+    pub fn restore_instances(&mut self) -> Result<bool> {
+        let present: BTreeSet<_> = self.instances.iter().map(|instance| instance.number).collect();
+        let planned: BTreeSet<_> = (1..=self.planned).collect();
+        for number in present.difference(&planned) {
+            self.remove_instance(*number)?;
+        }
+        for number in planned.difference(&present) {
+            self.add_instance(*number);
+        }
+        Ok(present != planned)
     }
 
     /// Starts the instances whose time has come.
@@ -178,14 +211,29 @@ impl Application {
                 process.kill()?;
             }
         }
-        self.change(usize::MAX, |mut state| {
+        self.change(self.targeted(), |mut state| {
             (State::Down, Ok(state.process().map(|_| InstanceChange::Killed)))
         })
     }
 
     /// Sends SIGTERM to all instances. They stay down until [`Application::resume`].
     pub fn ask_to_stop(&mut self) -> Result<()> {
-        self.change(usize::MAX, |state| match state {
+        self.signal_stop(self.targeted())
+    }
+
+    /// Like [`Application::ask_to_stop`], for one instance.
+    pub fn ask_instance_to_stop(&mut self, number: usize) -> Result<()> {
+        self.signal_stop(self.index_of(number))
+    }
+
+    /// Whether an instance has ended after a kill or a stop.
+    pub fn is_down(&self, number: usize) -> bool {
+        self.index_of(number)
+            .is_none_or(|index| matches!(self.instances[index].state, State::Down))
+    }
+
+    fn signal_stop(&mut self, indexes: impl IntoIterator<Item = usize>) -> Result<()> {
+        self.change(indexes, |state| match state {
             State::Running(mut process) => {
                 let change = process.ask_to_stop().map(|()| Some(InstanceChange::AskedToStop));
                 (State::Stopping(process), change)
@@ -197,7 +245,7 @@ impl Application {
 
     /// Suspends the first instance. After an error, that keeps running.
     pub fn freeze(&mut self) -> Result<()> {
-        self.change(1, |state| match state {
+        self.change(self.index_of(self.first_instance()), |state| match state {
             State::Running(mut process) => match process.freeze() {
                 Ok(()) => (State::Frozen(process), Ok(Some(InstanceChange::Frozen))),
                 Err(error) => (State::Running(process), Err(error)),
@@ -216,7 +264,7 @@ impl Application {
                 self.record_change(number, InstanceChange::Woken);
             }
         }
-        self.change(usize::MAX, |state| match state {
+        self.change(self.targeted(), |state| match state {
             State::Frozen(mut process) => {
                 let change = process.wake().map(|()| None);
                 (State::Running(process), change)
@@ -226,13 +274,13 @@ impl Application {
         })
     }
 
-    /// Changes the state of the target's first `count` instances, until one of them fails.
+    /// Changes the states of some instances, until one of them fails.
     fn change(
         &mut self,
-        count: usize,
+        indexes: impl IntoIterator<Item = usize>,
         next: impl Fn(State) -> (State, Result<Option<InstanceChange>>),
     ) -> Result<()> {
-        for index in self.targeted().into_iter().take(count) {
+        for index in indexes {
             let Instance { number, ref mut state } = self.instances[index];
             let (next_state, change) = next(std::mem::replace(state, State::Down));
             *state = next_state;

@@ -115,6 +115,7 @@ const PROCESS: &[Row] = &[
     ("What is in memory will be stored", Scenarios(&["kill-after-promise", "kill-in-join"])),
     ("It is stopped only when it is idle", Scenarios(&["stop", "down-and-stop"])),
     ("It keeps its partitions", Scenarios(&["rebalance", "down-and-rebalance"])),
+    ("One process has all partitions, and nothing changes without it", Scenarios(&["deployment"])),
     ("Only one instance works on a partition", Scenarios(&["freeze"])),
     ("A commit succeeds", Scenarios(&["commit-fails", "coordinator-crash"])),
     (

@@ -129,7 +129,7 @@ impl Logs {
     }
 }
 
-/// Each service can have one more instance, which replaces a frozen one.
+/// Each service can have one more instance, which a scenario starts.
 pub fn file_names(plan: &TestPlan) -> impl Iterator<Item = String> {
     let count = (usize::from(plan.instances) + 1) * plan.services.len().max(1);
     (1..=count).map(|instance| plan.log_name(instance))

@@ -190,13 +190,13 @@ async fn all_rounds(
     let began = Instant::now();
     let stage = Stage::new(subject, cluster);
     let ordinary = async {
-        let start = Box::pin(baseline::run(&stage)).await?;
+        stage.start_time.set(Box::pin(baseline::run(&stage)).await?);
         other_services::note_exits(subject).await;
         let choices =
             scenarios::planned(plan).filter(|choice| choice.row.kind != ScenarioKind::Failover);
         let choices: Vec<_> = choices.collect();
         let end = began + plan.duration.unwrap_or_default();
-        let forecast = Forecast::new(&stage, &choices, start, end);
+        let forecast = Forecast::new(&stage, &choices, end);
         tokio::select! {
             biased;
             never = forecast.report() => match never {},

@@ -3,6 +3,7 @@
 mod absences;
 mod brokers;
 mod calls;
+mod deployment;
 mod gaps;
 mod groups;
 mod input;

@@ -77,6 +77,8 @@ pub struct Stage<'a> {
     pub needs_restart: Cell<bool>,
     /// What a scenario has already waited in vain, which counts towards `--stuck-after`.
     pub standstill: Cell<Option<Standstill>>,
+    /// How long the application has needed for its first start.
+    pub start_time: Cell<Duration>,
     /// The timestamp of the input's last usual record.
     pub last_timestamp: Cell<TimestampMs>,
     /// A kill has been seen to end the application's requests.
@@ -127,6 +129,7 @@ impl<'a> Stage<'a> {
             has_dead_members: Cell::new(false),
             needs_restart: Cell::new(false),
             standstill: Cell::new(None),
+            start_time: Cell::default(),
             last_timestamp: Cell::new(TimestampMs::NONE),
             has_proven_kill: Cell::new(false),
         }

@@ -44,8 +44,6 @@ pub struct Forecast<'a> {
     stage: &'a Stage<'a>,
     /// The guess for a scenario without a restart or an outage.
     round: Duration,
-    /// How long the application has needed for its first start.
-    start: Duration,
     /// The end of `--duration`.
     end: Instant,
     /// The scenarios that have not ended, without those of a random mix.
@@ -75,18 +73,12 @@ impl Speed {
 
 impl<'a> Forecast<'a> {
     /// The current round must be the one without faults.
-    pub fn new(
-        stage: &'a Stage<'a>,
-        choices: &'a [Choice<'a>],
-        start: Duration,
-        end: Instant,
-    ) -> Forecast<'a> {
+    pub fn new(stage: &'a Stage<'a>, choices: &'a [Choice<'a>], end: Instant) -> Forecast<'a> {
         let commit_delay = stage.history(History::commit_delay).unwrap_or_default();
         let work = stage.history(time_per_record) * RECORDS_AWAITED;
         Forecast {
             stage,
             round: OVERHEAD + work + commit_delay,
-            start,
             end,
             left: Cell::new(choices),
             running: Cell::new(None),
@@ -163,7 +155,7 @@ impl<'a> Forecast<'a> {
         }
         let mut guess = self.round;
         if choice.row.kind != ScenarioKind::Transient {
-            guess += self.start;
+            guess += self.stage.start_time.get();
         }
         for _ in OUTAGES.iter().filter(|name| **name == choice.row.name) {
             guess += self.stage.plan.outage;

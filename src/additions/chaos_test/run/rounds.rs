@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use tools::progress::with_spinner;
 
 use super::{other_services, recovery, settling, verification};
+use crate::application::Application;
 use crate::history::event::Event;
 use crate::history::{History, retries};
 use crate::progress::RoundProgress;
@@ -31,6 +32,9 @@ pub async fn run(stage: &Stage<'_>, choice: Choice<'_>, left: Duration) -> Resul
                 stage.record(Event::Missed(miss.to_string()));
             }
             Box::pin(conclude(stage)).await?;
+            if stage.application(Application::restore_instances)? {
+                stage.needs_restart.set(true);
+            }
         }
         anyhow::Ok(())
     };

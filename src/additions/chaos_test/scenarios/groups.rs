@@ -7,6 +7,7 @@ use anyhow::{Result, bail, ensure};
 use chaos_api::{Command, Effect};
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
+use protocol::ids::TopicPartition;
 
 use super::{Miss, catch_in_batch, commit_apis, group, hit_commit, prove, request_timeout};
 use crate::application::Application;
@@ -64,7 +65,8 @@ pub async fn freeze(stage: &Stage<'_>) -> Result<()> {
     let frozen_ms = now_ms();
     stage.note_fault(FaultKind::Process, "Instance 1 was frozen, and another was started.");
     stage.expire_members().await;
-    stage.application(Application::add_instance);
+    let spare = stage.application(|application| application.spare_instance());
+    stage.application(|application| application.add_instance(spare));
     // A held commit must meet the successor. An empty group would merely ask it to join again.
     let is_decided = |history: &History| {
         let has_successor =
@@ -74,7 +76,7 @@ pub async fn freeze(stage: &Stage<'_>) -> Result<()> {
     stage.until_history(stage.plan.stuck_after, is_decided).await;
     stage.release(&holds).await?;
     let outcome = Box::pin(replace_and_wake(stage)).await;
-    stage.application(Application::remove_instance)?;
+    stage.application(|application| application.remove_instance(spare))?;
     stage.has_dead_members.set(true);
     let (orphaned, has_reacted) = outcome?;
     for id in orphaned {
@@ -84,6 +86,19 @@ pub async fn freeze(stage: &Stage<'_>) -> Result<()> {
     ensure!(had_work, Miss::WrongMoment("its replacement got none of its records again"));
     ensure!(has_reacted, Miss::NoMoment("the frozen instance has done nothing after it woke up"));
     Ok(())
+}
+
+/// The partitions of the round's input in which the application has got past no record from a
+/// number on.
+pub fn idle_partitions(history: &History, first: Number) -> BTreeSet<TopicPartition> {
+    let partition = |number: Number| &history.inputs[number].topic_partition;
+    let passed = history.valid_from(first).filter(|number| {
+        // A commit of the input says nothing about a later service of a chain.
+        history.is_passed(*number)
+            && (history.plan.services.len() <= 1 || history.lacking_sink(*number).is_none())
+    });
+    let busy: BTreeSet<_> = passed.map(partition).collect();
+    history.round_inputs().map(partition).filter(|own| !busy.contains(own)).cloned().collect()
 }
 
 /// The transactional ids that the application has used.
@@ -100,18 +115,7 @@ async fn replace_and_wake(stage: &Stage<'_>) -> Result<(BTreeSet<String>, bool)>
     let timeout = stage.plan.stuck_after;
     let first = stage.history(|history| history.inputs.len());
     // Other instances get on in their own partitions in any case.
-    let has_taken_over = || {
-        stage.history(|history| {
-            let partition = |number: Number| &history.inputs[number].topic_partition;
-            let passed = history.valid_from(first).filter(|number| {
-                // A commit of the input says nothing about a later service of a chain.
-                history.is_passed(*number)
-                    && (stage.plan.services.len() <= 1 || history.lacking_sink(*number).is_none())
-            });
-            passed.map(partition).collect::<BTreeSet<_>>()
-                == history.round_inputs().map(partition).collect()
-        })
-    };
+    let has_taken_over = || stage.history(|history| idle_partitions(history, first).is_empty());
     let is_alone = stage.plan.instances == 1 && stage.plan.services.len() <= 1;
     let keeps_exiting =
         || is_alone && stage.history(|history| history.exits_since(began_ms)) >= EXITS_MAX;

@@ -307,10 +307,13 @@ pub async fn stop(stage: &Stage<'_>) -> Result<()> {
 
 /// Waits for an application that has been asked to stop, and kills what is left.
 pub async fn await_stop(stage: &Stage<'_>) -> Result<()> {
-    if !stage
-        .until(GRACE_PERIOD, || stage.application(|application| application.live()) == 0)
-        .await
-    {
+    await_end(stage, |application| application.live() == 0).await;
+    stage.kill(&[]).await
+}
+
+/// Gives the instances that have been asked to stop their time. The caller kills what is left.
+pub async fn await_end(stage: &Stage<'_>, has_ended: impl Fn(&mut Application) -> bool) {
+    if !stage.until(GRACE_PERIOD, || stage.application(&has_ended)).await {
         let mut warning =
             "The application was still running 30 s after SIGTERM, and was killed.".to_owned();
         if stage.plan.has_containers() {
@@ -319,7 +322,6 @@ pub async fn await_stop(stage: &Stage<'_>) -> Result<()> {
         }
         stage.warn(warning);
     }
-    stage.kill(&[]).await
 }
 
 fn has_uncommitted_results(history: &History) -> bool {

@@ -3,8 +3,8 @@
 use super::ScenarioFault::{Dependency, Own};
 use super::needs::Need;
 use super::{
-    Aim, Scenario, ScenarioKind, absences, brokers, calls, groups, input, kills, quirks,
-    recreation, writes,
+    Aim, Scenario, ScenarioKind, absences, brokers, calls, deployment, groups, input, kills,
+    quirks, recreation, writes,
 };
 use crate::dependencies::gate::Fate::{Reset, Status};
 use crate::dependencies::gate::GateSide::{Request, Response};
@@ -157,6 +157,14 @@ pub const ALL: &[Scenario] = &[
         needs: &[Need::Members],
         aim: Aim::Stream,
         fault: Own(|stage, _| Box::pin(groups::rebalance(stage))),
+    },
+    Scenario {
+        name: "deployment",
+        help: "A second instance shares the partitions, and each of the two leaves in turn",
+        kind: ScenarioKind::Interruption,
+        needs: &[Need::Members],
+        aim: Aim::Stream,
+        fault: Own(|stage, _| Box::pin(deployment::deploy(stage))),
     },
     Scenario {
         name: "freeze",
