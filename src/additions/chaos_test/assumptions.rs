@@ -115,7 +115,7 @@ const PROCESS: &[Row] = &[
     ("What is in memory will be stored", Scenarios(&["kill-after-promise", "kill-in-join"])),
     ("It is stopped only when it is idle", Scenarios(&["stop", "down-and-stop"])),
     ("It keeps its partitions", Scenarios(&["rebalance", "down-and-rebalance"])),
-    ("One process has all partitions, and nothing changes without it", Scenarios(&["deployment"])),
+    ("One process does all the work", Scenarios(&["deployment"])),
     ("Only one instance works on a partition", Scenarios(&["freeze"])),
     ("A commit succeeds", Scenarios(&["commit-fails", "coordinator-crash"])),
     (
@@ -138,7 +138,7 @@ const CLUSTER: &[Row] = &[
     ("Kafka is there when the application starts", Scenarios(&["start-in-outage"])),
     ("A standby has all records and commits", Scenarios(&["failover"])),
     (
-        "Logins, permissions and the schema registry keep working",
+        "Kafka's logins and permissions, and the schema registry, keep working",
         Untested(
             "The test causes no faults in them, but `write-fails` refuses a write for \
              good",
@@ -152,6 +152,7 @@ const DEPENDENCIES: &[Row] = &[
         Scenarios(&["dependency-down", "dependency-hangs"]),
     ),
     ("A call succeeds", Scenarios(&["call-fails", "call-gets-500", "call-gets-429"])),
+    ("A status of 4xx is the record's fault", Scenarios(&["call-gets-401", "call-gets-403"])),
     ("A call without a response was not executed", Scenarios(&["lost-response"])),
     (
         "Its own logic is right",

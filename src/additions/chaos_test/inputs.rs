@@ -3,6 +3,7 @@
 pub mod odd;
 pub mod requests;
 pub mod samples;
+mod times;
 pub mod topic;
 
 use std::cell::Cell;

@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use protocol::compression::Compression;
 
+/// How many records have a quirk. At least two of them have the same generated key.
+pub const QUIRK_RECORDS: usize = 3;
+
 /// How far a producer's clock is ahead. The test waits for as long, because a watermark in the
 /// future would make an application drop the records of all later scenarios.
 const CLOCK_SKEW: Duration = Duration::from_secs(2);
@@ -57,8 +60,6 @@ pub enum Change {
     /// All have one timestamp, which is so far behind the clock.
     Behind(Duration),
     Ahead(Duration),
-    /// Like `Behind`, but they already wait when the application starts.
-    BehindAtStart(Duration),
 }
 
 /// Those of a family are tried in this order.
@@ -173,6 +174,15 @@ pub const ALL: &[Quirk] = &[
         cure: CODEC_CURE,
     },
     Quirk {
+        name: "old",
+        family: Family::Timestamps,
+        description: "whose timestamps are 400 days old",
+        change: Change::Behind(OVER_A_YEAR),
+        cure: "Process a record whatever its age, or send it to a topic for dead letters, and \
+               resume by offset instead of by time. An outage, a replay or a mirror delivers old \
+               records.",
+    },
+    Quirk {
         name: "earlier",
         family: Family::Timestamps,
         description: "whose timestamps are a minute before those of their predecessors",
@@ -180,16 +190,6 @@ pub const ALL: &[Quirk] = &[
         cure: "Order records by their offsets, or by a version of their own. Timestamps come \
                from the clocks of producers, and can go back.",
     },
-    Quirk {
-        name: "old",
-        family: Family::Timestamps,
-        description: "whose timestamps are 400 days old",
-        change: Change::BehindAtStart(OVER_A_YEAR),
-        cure: "Process a record whatever its age, or send it to a topic for dead letters, and \
-               resume by offset instead of by time. An outage, a replay or a mirror delivers old \
-               records.",
-    },
-    // An application that resumes by time would go back to these, and so reach the old ones.
     Quirk {
         name: "future",
         family: Family::Timestamps,

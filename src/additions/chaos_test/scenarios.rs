@@ -12,6 +12,7 @@ mod needs;
 pub mod odd;
 mod quirks;
 mod recreation;
+mod starts;
 mod table;
 mod writes;
 

@@ -41,6 +41,9 @@ SERVICES = {
     "expires_old_orders": ("timestamps:lost", TIME, "400 days old"),
     "resumes_by_time": ("timestamps:lost", TIME, "400 days old"),
     "flushes_at_the_last_offset": ("aborted-input:stuck", "assumes-no-markers", "a marker"),
+    "loads_up_to_the_last_offset": ("aborted-input:stuck", "assumes-no-markers", "a marker"),
+    "loads_keys": ("unusual-keys:stuck", KEYS, "without a key"),
+    "loads_values": ("tombstone:stuck", "stops-at-unreadable-record", "received orders-"),
     "reads_first_byte": ("bad-record:stuck", "stops-at-unreadable-record", "received orders-"),
     "skips_known_offsets": ("recreated-topic:lost", OFFSETS, "created again"),
     "overwrites_known_offsets": ("recreated-topic:lost", OFFSETS, "created again"),
@@ -89,6 +92,17 @@ def test_text_with_special_characters_is_an_odd_field(tmp_path, cured):
                *options_for(finding, cured), cured=cured)
     assert_outcome(done, cured, finding, "stops-at-odd-record")
     assert cured or "note is full of special characters" in evidence(done), str(done)
+
+
+@pytest.mark.long
+@with_and_without_the_cure
+def test_odd_fields_also_wait_at_a_start(tmp_path, cured):
+    (tmp_path / "samples").write_text('{"id": "{id}", "note": "a gift"}')
+    finding = "bad-record:stuck"
+    done = run(tmp_path, "loads_notes", "--input", "orders=samples", "--output", "invoices",
+               *options_for(finding, cured), cured=cured)
+    assert_outcome(done, cured, finding, "stops-at-odd-record")
+    assert cured or "with that input waiting" in chaos_services.story(done), str(done)
 
 
 @pytest.mark.long

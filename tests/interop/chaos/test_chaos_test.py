@@ -181,7 +181,7 @@ def test_default_run_finds_a_common_bug(run, variant):
     options, scenario, cause = COMMON_BUGS[variant]
     found = run(variant, *TOPICS, *options)
     assert (found.code, found.causes) == (2, {cause}), str(found)
-    assert statuses(found)[scenario] == "failed" and len(statuses(found)) == 30
+    assert statuses(found)[scenario] == "failed" and len(statuses(found)) == 31
 
 
 @pytest.mark.long

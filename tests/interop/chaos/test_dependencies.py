@@ -115,6 +115,17 @@ def test_swallowed_http_error_loses_a_record(run, scenario, cured):
 
 @pytest.mark.long
 @with_and_without_the_cure
+@pytest.mark.parametrize("scenario", ["call-gets-401", "call-gets-403"])
+def test_refused_credentials_are_not_the_fault_of_a_record(run, scenario, cured):
+    finding = f"{scenario}:lost"
+    command = python("dependents.py", "skips_client_errors", variables=[MAILER], cured=cured)
+    done = run(*STUB, *options_for(finding, cured), command=command)
+    assert_outcome(done, cured, finding, "ignored-call-error")
+    assert cured or "credentials" in done.verdict["failures"][0]["cure"], str(done)
+
+
+@pytest.mark.long
+@with_and_without_the_cure
 def test_relay_responds_with_an_error_in_place_of_a_real_server(run, mailer, cured):
     finding = "call-gets-500:lost"
     done = run("--dependency", f"mailer=http://{mailer}", "--results", "cat mails",

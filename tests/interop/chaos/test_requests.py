@@ -3,6 +3,7 @@
 test_correct_dependents.py has the default runs of an outbox and of Debezium.
 """
 
+import re
 import shlex
 import subprocess
 import sys
@@ -18,6 +19,7 @@ from harness.commands.chaos_services import (
     python,
     rows,
 )
+from harness.commands.guides import page
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(900)]
 
@@ -98,6 +100,37 @@ def test_request_that_is_sent_again_is_charged_twice(run, database, cured):
     done = run("charges", *rows(database, "orders" if cured else "charges"), *EXACTLY_ONCE,
                *options_for(finding, cured), variables=[DATABASE], cured=cured)
     assert_outcome(done, cured, finding, "repeated-request")
+
+
+@pytest.mark.long
+@with_and_without_the_cure
+def test_old_event_must_be_declined_or_get_its_result(run, tmp_path, cured):
+    (tmp_path / "samples").write_text('{"id": "{id}", "created_at": "2026-06-01T12:00:00Z"}')
+    finding = "timestamps:lost"
+    done = run("ignores_old_orders", "--samples", "samples", *OUTPUT, *options_for(finding, cured),
+               cured=cured)
+    assert_outcome(done, cured, finding, "assumes-current-timestamps")
+    assert cured or "400 days old" in done.verdict["failures"][0]["evidence"], str(done)
+
+
+@pytest.mark.long
+def test_guide_names_the_scenarios_that_requests_leave_out(run):
+    done = run("responds_early", *OUTPUT, "--dead-letters", "rejected", "--outage", "1s",
+               cured=True)
+    statuses = {it["scenario"]: it["status"] for it in done.rounds}
+    assert done.code == 0, str(done)
+    assert (statuses["bad-record"], statuses["unusual-records"]) == ("passed", "passed")
+    assert statuses["timestamps"] == "not-exercised" and "created_at" in str(done)
+    sections = dict(part.split("\n", 1) for part in page("assumptions").split("\n## ")[1:])
+
+    def names(text):
+        return set(re.findall(r"`([a-z0-9-]+)`", text))
+
+    left_out = names(sections["Offsets and partitions"] + sections["Requests"].split("\n\n")[0])
+    claimed = set(re.findall(r"`([a-z0-9-]+)`:", page("assumptions")))
+    of_dependencies = {*names(sections["Databases and other services"]), "kill-before-call",
+                       "down-and-stop"}
+    assert claimed - left_out - of_dependencies == statuses.keys() - {"no-faults"}
 
 
 @pytest.mark.long

@@ -171,6 +171,10 @@ fn own_reply(status: StatusCode) -> Reply {
     if status == StatusCode::TOO_MANY_REQUESTS {
         reply.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(1));
     }
+    if status == StatusCode::UNAUTHORIZED {
+        let challenge = HeaderValue::from_static(r#"Bearer error="invalid_token""#);
+        reply.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+    }
     reply
 }
 

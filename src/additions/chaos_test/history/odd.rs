@@ -9,6 +9,9 @@ use crate::ids::Number;
 /// How many valid records follow each odd one. Few circuit breakers open at so few failures.
 pub const ODD_FOLLOWERS: usize = 3;
 
+/// How many odd records an application gets at once, unless it has shown that it is quick.
+pub const STEP_RECORDS_MAX: u32 = 3;
+
 #[derive(Debug)]
 pub struct OddRecord {
     pub number: Number,
@@ -49,8 +52,11 @@ impl History {
 
     /// When the test has restarted an application that had got past the round's odd records.
     pub fn restart_after_odd_records_ms(&self) -> Option<f64> {
-        let last = self.round.odd_records.last()?;
-        let mut changes = self.changes_since(self.inputs[last.number].offered_ms);
+        self.next_kill_ms(self.round.odd_records.last()?.number)
+    }
+
+    fn next_kill_ms(&self, record: Number) -> Option<f64> {
+        let mut changes = self.changes_since(self.inputs[record].offered_ms);
         changes
             .find(|(.., change)| **change == InstanceChange::Killed)
             .map(|(time_ms, ..)| time_ms)
@@ -60,7 +66,7 @@ impl History {
     /// and store nothing before the end of its batch.
     pub fn stuck_timeout(&self) -> Duration {
         let suspects = u32::try_from(self.suspects().len()).unwrap_or(u32::MAX);
-        self.plan.stuck_after.saturating_mul(suspects.max(1))
+        self.plan.stuck_after.saturating_mul(suspects.clamp(1, STEP_RECORDS_MAX))
     }
 
     /// Whether one of the round's latest valid records has become a dead letter.
@@ -70,12 +76,16 @@ impl History {
         records.iter().rev().take(ODD_FOLLOWERS).any(|number| self.is_given_up(*number))
     }
 
-    /// Looks at the valid records after an odd one, up to the next odd one or the fault's end.
+    /// Looks at the valid records after an odd one, up to the next odd one, a kill, or the
+    /// fault's end.
     fn has_finished_followers(&self, odd: Number) -> bool {
         let mut others = self.round.odd_records.iter().map(|other| other.number);
         let fault_end = self.round.fault_end.map_or(Number::MAX, |(_, first)| first);
         let end = others.find(|other| *other > odd).unwrap_or(fault_end);
-        let followers: Vec<_> = self.valid_from(odd).take_while(|number| *number < end).collect();
+        let killed_ms = self.next_kill_ms(odd).unwrap_or(f64::MAX);
+        let follows =
+            |number: &Number| *number < end && self.inputs[*number].offered_ms < killed_ms;
+        let followers: Vec<_> = self.valid_from(odd).take_while(follows).collect();
         let is_finished =
             |number: &Number| self.is_passed(*number) && self.lacking_sink(*number).is_none();
         !followers.is_empty() && followers.iter().all(is_finished)

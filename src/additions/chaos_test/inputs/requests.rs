@@ -1,6 +1,8 @@
 //! Gives the application its input as HTTP requests, or through a shell command. A 2xx response or
 //! the exit code 0 is a promise. After any other outcome, the request may have been executed.
 
+mod quirks;
+
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -89,10 +91,6 @@ impl<'a> InputCaller<'a> {
     /// free to decline the odd ones.
     pub async fn send_odd(&self, variations: &[Variation]) -> Result<()> {
         let TestSubject { samples, ids, .. } = self.stage.subject;
-        let follower = self.stage.history(|history| {
-            let accepted = history.accepted_samples.iter().copied();
-            accepted.max_by_key(|sample| history.expected_total(*sample))
-        });
         for variation in variations {
             if self.stage.history(|history| history.round.refused.is_some()) {
                 break;
@@ -100,9 +98,18 @@ impl<'a> InputCaller<'a> {
             let record = self.offer(InputKind::Odd(variation.sample), 0)?;
             self.stage.record(variation.event(record));
             self.attempt_with(record, 0, variation.value(samples, &ids.of(record))).await.ok();
-            self.send_until_accepted(follower.into_iter().cycle().take(ODD_FOLLOWERS)).await?;
+            self.send_followers().await?;
         }
         Ok(())
+    }
+
+    /// Sends the valid requests that follow an unusual one.
+    async fn send_followers(&self) -> Result<()> {
+        let follower = self.stage.history(|history| {
+            let accepted = history.accepted_samples.iter().copied();
+            accepted.max_by_key(|sample| history.expected_total(*sample))
+        });
+        self.send_until_accepted(follower.into_iter().cycle().take(ODD_FOLLOWERS)).await
     }
 
     async fn send_until_accepted(&self, samples: impl Iterator<Item = usize>) -> Result<()> {

@@ -1,11 +1,15 @@
 //! The records that the input is made from.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, anyhow, ensure};
 use client::admin::topics::TopicDescription;
 use client::producer::partitioner::partition_of_key;
 use embedded::cluster::Cluster;
 use embedded::file::DeclaredTopic;
+use serde_json::{Map, Value};
 
+use super::times;
 use crate::encoding::SchemaEncoder;
 use crate::ids::{self, ID_PLACEHOLDER, Number, UUID_PLACEHOLDER};
 use crate::plan::{InputTopic, TestPlan};
@@ -166,6 +170,18 @@ impl InputSample {
 
     pub fn value(&self, id: &str) -> String {
         ids::fill(&self.value, id)
+    }
+
+    /// Its value with earlier times. `None` if it has no time.
+    pub fn older_value(&self, id: &str, age: Duration) -> Option<String> {
+        times::older(&self.value, age).map(|value| ids::fill(&value, id))
+    }
+
+    /// Whether its encoded value is a JSON object with fields.
+    pub fn is_json_object(&self, id: &str) -> bool {
+        let value = self.encoded_value(id).unwrap_or_default();
+        let fields = serde_json::from_slice::<Map<String, Value>>(&value);
+        value.starts_with(b"{") && fields.is_ok_and(|fields| !fields.is_empty())
     }
 }
 

@@ -268,9 +268,10 @@ impl<'a> InputWriter<'a> {
         try_join_all(writes).await.map(drop)
     }
 
-    /// Writes records in a transaction, and aborts it.
-    pub async fn write_aborted(&self, orders: &[Order]) -> Result<()> {
-        let (_, drafts) = self.offer(orders)?;
+    /// Writes records of all samples in a transaction, and aborts it.
+    pub async fn write_aborted_samples(&self) -> Result<()> {
+        let count = self.stage.subject.samples.len().clamp(6, 60);
+        let (_, drafts) = self.offer(&self.unusual(count, InputKind::Aborted))?;
         Box::pin(self.send_in_transaction(drafts, TransactionEnd::Abort)).await
     }
 

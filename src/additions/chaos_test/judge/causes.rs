@@ -79,6 +79,8 @@ const RULES: &[Row] = &[
 
 /// The rules for input that comes as a request, and so has neither deliveries nor commits.
 const REQUEST_RULES: &[Row] = &[
+    ("assumes-usual-records", OF_QUIRKS, assumptions::contents),
+    ("assumes-current-timestamps", OF_QUIRKS, assumptions::timestamp),
     ("weak-acks", &[Lost], losses::weak_acks),
     ("responds-before-write", &[Lost], promises::responds_before_write),
     ("dual-write", &[Lost, Inconsistent], promises::dual_write),

@@ -10,10 +10,11 @@ use protocol::ids::TopicPartition;
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 
 use super::needs::Need;
-use super::{Miss, group, odd, quirks};
+use super::{Miss, group, odd, quirks, starts};
 use crate::history::event::{Event, FaultKind, InputKind};
 use crate::history::requests::{entries_for, is_api, is_delivery};
 use crate::history::{History, now_ms};
+use crate::inputs::requests::InputCaller;
 use crate::inputs::topic::{InputWriter, Order};
 use crate::progress::RoundProgress;
 use crate::quirks::Family;
@@ -28,13 +29,16 @@ const METADATA_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long the application gets to notice a new partition before it is restarted.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The records that cannot be read, each with its name in a story.
+const TOMBSTONE: (InputKind, &str) = (InputKind::Tombstone, "a record without a value");
+const UNPARSABLE: (InputKind, &str) = (InputKind::Unparsable, "a record that cannot be parsed");
+const EMPTY: (InputKind, &str) = (InputKind::Empty, "a record with an empty value");
+
 const NO_EMPTY_VALUE: &str = "bad-record has left out the record with an empty value, which could \
                               delete a key's results. To try it, put {id} into a sample's key.";
 
 pub async fn abort_transaction(stage: &Stage<'_>) -> Result<()> {
-    let writer = InputWriter::new(stage).await?;
-    let orders = writer.unusual(stage.subject.samples.len().clamp(6, 60), InputKind::Aborted);
-    writer.write_aborted(&orders).await?;
+    InputWriter::new(stage).await?.write_aborted_samples().await?;
     stage.note_fault(FaultKind::Input, "A producer of the input aborted a transaction.");
     // A share consumer that reads only committed records is never sent the others.
     stage.write_probes().await?;
@@ -58,34 +62,66 @@ async fn await_fetches(stage: &Stage<'_>) -> Result<()> {
 }
 
 pub async fn tombstone(stage: &Stage<'_>) -> Result<()> {
-    write_unusual(stage, InputKind::Tombstone, "a record without a value").await
+    try_unreadable(stage, &[TOMBSTONE]).await
 }
 
 pub async fn bad_record(stage: &Stage<'_>) -> Result<()> {
-    if stage.plan.requests.is_none() {
-        write_unusual(stage, InputKind::Unparsable, "a record that cannot be parsed").await?;
-        // Some applications take an empty value for a tombstone.
-        let has_key =
-            stage.history(|history| Need::UnusedKey.lack(stage.subject, history).is_none());
-        // Otherwise a standstill could not be traced to one of the two records.
-        let is_working = stage.history(History::progress) != RoundProgress::Behind;
-        if !has_key {
-            stage.warn(NO_EMPTY_VALUE);
-        } else if is_working {
-            write_unusual(stage, InputKind::Empty, "a record with an empty value").await?;
+    if let Some(caller) = InputCaller::of(stage) {
+        let reason = "its requests could break --verify";
+        ensure!(stage.plan.verify.is_none(), Miss::NoMoment(reason));
+        for (kind, what) in [UNPARSABLE, EMPTY] {
+            stage.note_fault(FaultKind::Input, format!("The input got {what}."));
+            Box::pin(caller.send_unreadable(kind)).await?;
         }
+    } else if stage.history(|history| Need::UnusedKey.lack(stage.subject, history).is_none()) {
+        try_unreadable(stage, &[UNPARSABLE, EMPTY]).await?;
+    } else {
+        // Some applications take an empty value for a tombstone.
+        stage.warn(NO_EMPTY_VALUE);
+        try_unreadable(stage, &[UNPARSABLE]).await?;
     }
     Box::pin(odd::try_odd_records(stage)).await
 }
 
-async fn write_unusual(stage: &Stage<'_>, kind: InputKind, what: &str) -> Result<()> {
+/// Tries each kind while the application runs, and then all of them at a start.
+async fn try_unreadable(stage: &Stage<'_>, kinds: &[(InputKind, &str)]) -> Result<()> {
     let mut writer = InputWriter::new(stage).await?;
+    for (kind, what) in kinds {
+        write_unreadable(stage, &mut writer, *kind, what, FOLLOWERS).await?;
+        await_fetches(stage).await?;
+        // The input that follows should not share a batch with these records.
+        stage.until_history(stage.plan.wait, has_passed_all_or_exited).await;
+        // Otherwise a standstill could not be traced to one of the records.
+        if stage.history(History::progress) == RoundProgress::Behind {
+            return Ok(());
+        }
+    }
+    if starts::kill_if_idle(stage).await? {
+        for (kind, what) in kinds {
+            write_unreadable(stage, &mut writer, *kind, what, FOLLOWERS).await?;
+        }
+        // A first load ends at the last record of its partition.
+        let (kind, what) = kinds[0];
+        write_unreadable(stage, &mut writer, kind, what, 0).await?;
+        starts::start_with_input(stage).await?;
+    }
+    Ok(())
+}
+
+/// Writes one such record to each input topic, and so many valid ones behind it.
+async fn write_unreadable(
+    stage: &Stage<'_>,
+    writer: &mut InputWriter<'_>,
+    kind: InputKind,
+    what: &str,
+    followers: usize,
+) -> Result<()> {
     for topic in stage.plan.input_topics() {
         let follower = writer.valid_in_topic(topic);
         let number = stage.history(|history| history.inputs.len());
         let mut orders = vec![Order { kind, topic_partition: follower.topic_partition.clone() }];
-        orders.extend(std::iter::repeat_n(follower, FOLLOWERS));
-        writer.write(&orders).await?;
+        orders.extend(std::iter::repeat_n(follower, followers));
+        Box::pin(writer.write(&orders)).await?;
         let (time_ms, sentence) = stage.history(|history| {
             let input = &history.inputs[number];
             (input.offered_ms, format!("The input got {what}, {input}."))
@@ -95,9 +131,6 @@ async fn write_unusual(stage: &Stage<'_>, kind: InputKind, what: &str) -> Result
             .recorder
             .record_at(time_ms, Event::Fault { kind: FaultKind::Input, sentence });
     }
-    await_fetches(stage).await?;
-    // The input that follows the fault should not share a batch with these records.
-    stage.until_history(stage.plan.wait, has_passed_all_or_exited).await;
     Ok(())
 }
 

@@ -24,8 +24,6 @@ pub enum Need {
 
     // Options.
     InputTopic,
-    /// The default request has no field that could be varied.
-    InputTopicOrSamples,
     Requests,
     SameIds,
     /// A record that is never completed would stop a correct join.
@@ -50,9 +48,6 @@ impl Need {
             }
             Need::Group | Need::Members | Need::Commits | Need::UnusedKey | Need::InputTopic => {
                 (plan.requests.is_none(), "--input")
-            }
-            Need::InputTopicOrSamples => {
-                (plan.requests.is_none() || plan.samples.is_some(), "--input or --samples")
             }
             Need::Requests => (plan.requests.is_some(), "--post or --feed"),
             Need::SameIds => (plan.has_same_ids, "--same-ids"),
@@ -92,7 +87,6 @@ impl Need {
                 (plan.input_topics().all(has_key), reason)
             }
             Need::InputTopic
-            | Need::InputTopicOrSamples
             | Need::Requests
             | Need::SameIds
             | Need::OwnIds

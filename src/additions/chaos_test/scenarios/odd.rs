@@ -3,11 +3,12 @@
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use client::wait::Wait;
 
-use super::{Miss, await_commit};
+use super::{await_commit, starts};
 use crate::history::event::{Event, FaultKind};
+use crate::history::odd::STEP_RECORDS_MAX;
 use crate::history::{History, now_ms};
 use crate::inputs::odd::{self, Variation};
 use crate::inputs::requests::InputCaller;
@@ -18,7 +19,6 @@ use crate::stage::{Stage, TestSubject};
 /// For so long, the odd records come one at a time, so that a failure names a single field. After
 /// that, a step has a few, so that a slow application gets through more of them.
 const SINGLE_STEPS_TIME: Duration = Duration::from_secs(8);
-const STEP_RECORDS_MAX: u32 = 3;
 
 /// Between the attempts to find out whether the application takes valid records again.
 const RECOVERY_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,9 +33,7 @@ const NOT_JSON: &str = "bad-record has tried no odd fields, such as a negative a
 
 pub async fn try_odd_records(stage: &Stage<'_>) -> Result<()> {
     let variations = variations(stage);
-    if variations.is_empty() {
-        let reason = "it has no odd requests to send";
-        ensure!(stage.plan.requests.is_none(), Miss::NoMoment(reason));
+    if variations.is_empty() || stage.history(|history| history.round.is_cut_short) {
         return Ok(());
     }
     let mut left = &variations[..];
@@ -67,29 +65,45 @@ pub async fn try_odd_records(stage: &Stage<'_>) -> Result<()> {
         }
         writer.repeat_odd_records(JoinSide::Own).await?;
     }
-    if is_working {
-        restart(stage).await?;
+    // Requests cannot wait for a start, and a join would need its other sides again.
+    let can_wait = stage.plan.requests.is_none() && !stage.plan.has_same_ids;
+    let is_quick = began.elapsed() <= SINGLE_STEPS_TIME;
+    let count = if is_quick { variations.len() } else { stage.history(largest_step) };
+    if is_working && restart(stage).await? && can_wait {
+        Box::pin(try_at_start(stage, &variations[..count.min(variations.len())])).await?;
+    }
+    Ok(())
+}
+
+/// Lets the application recover from its [`restart`], and then find odd records at a start.
+async fn try_at_start(stage: &Stage<'_>, variations: &[Variation]) -> Result<()> {
+    starts::start(stage).await?;
+    stage.write_probes().await?;
+    let is_working = await_followers(stage).await && await_recovery(stage).await?;
+    if is_working && starts::kill_if_idle(stage).await? {
+        InputWriter::new(stage).await?.write_odd(variations).await?;
+        starts::start_with_input(stage).await?;
     }
     Ok(())
 }
 
 /// An odd value that the application has stored may stop it only at its next start. Without this
-/// restart, a later scenario would be blamed for that.
-async fn restart(stage: &Stage<'_>) -> Result<()> {
+/// restart, a later scenario would be blamed for that. Returns whether it has killed it.
+async fn restart(stage: &Stage<'_>) -> Result<bool> {
     // A restart would hide that the handler of another sample or partition has died.
     stage.write_probes().await?;
     if !await_followers(stage).await {
-        return Ok(());
+        return Ok(false);
     }
     if stage.history(|history| history.habits.commits_everything) {
         await_commit(stage, stage.history(|history| history.round.first)).await;
     }
     // Otherwise it would get all odd records at once, and their retries could look like a hang.
     if !stage.history(History::is_round_committed) {
-        return Ok(());
+        return Ok(false);
     }
     stage.note_fault(FaultKind::Remark, "The application was restarted after those records.");
-    stage.kill(&[]).await
+    stage.kill(&[]).await.map(|()| true)
 }
 
 /// Each odd record may take `--stuck-after`, and a batch must end within `max.poll.interval.ms`.

@@ -1,12 +1,14 @@
-//! Tries the quirks of one family, one after the other in a single round.
+//! Tries the quirks of one family in a single round: one after the other while the application
+//! runs, and then all together at a start.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use super::{Miss, await_commit};
+use super::{Miss, starts};
+use crate::history::History;
 use crate::history::event::{Event, FaultKind};
-use crate::history::{History, now_ms};
+use crate::inputs::requests::InputCaller;
 use crate::inputs::topic::InputWriter;
 use crate::plan::FindingKind;
 use crate::progress::RoundProgress;
@@ -17,46 +19,106 @@ use crate::stage::{RECOVERY_TIMEOUT, Stage};
 /// After that, a slow application gets the others together.
 const SINGLE_STEPS_TIME: Duration = Duration::from_secs(4);
 
+const NO_TIME: &str = "no request has a time that could be made older: give --samples a field \
+                       such as created_at";
+
+/// A quirk, with the input topics that can have it.
+type QuirkInTopics = (&'static Quirk, Vec<String>);
+
 pub async fn try_family(stage: &Stage<'_>, family: Family) -> Result<()> {
+    if let Some(caller) = InputCaller::of(stage) {
+        return Box::pin(try_in_requests(stage, &caller, family)).await;
+    }
     let mut writer = InputWriter::new(stage).await?;
     let steps = possible_steps(stage, &writer, family).await?;
     ensure!(!steps.is_empty(), Miss::NoMoment("its topics do not accept such records"));
 
-    let began = Instant::now();
-    for (index, (quirk, topics)) in steps.iter().enumerate() {
-        let is_at_start = matches!(quirk.change, Change::BehindAtStart(_));
-        let is_single = is_at_start || began.elapsed() < SINGLE_STEPS_TIME;
-        if is_single && !await_round(stage).await {
-            note_untried(stage, &steps[index..]);
-            skip_accepted_standstill(stage);
-            return Ok(());
-        }
-        if is_at_start && can_restart(stage).await {
-            stage.note_fault(
-                FaultKind::Remark,
-                "The application was restarted for the next input.",
-            );
-            stage.kill(&[]).await?;
-        }
-
-        stage.record(Event::Quirk(quirk.name.to_owned()));
-        let sentence = format!("The input got records {}.", quirk.description);
-        stage.note_fault(FaultKind::Input, sentence);
-        for topic in topics {
-            Box::pin(writer.write_changed(quirk.change, topic)).await?;
-        }
-        if is_at_start {
-            start_again(stage).await?;
-        }
-        if let Change::Ahead(lead) = quirk.change {
-            tokio::time::sleep(lead).await;
-        }
+    // An application that resumes by time would go back to future records, and so reach old ones.
+    let before_start =
+        steps.partition_point(|(quirk, _)| !matches!(quirk.change, Change::Ahead(_)));
+    if !write_in_turn(stage, &mut writer, &steps, before_start).await? {
+        return Ok(());
     }
-
-    if !await_round(stage).await {
-        skip_accepted_standstill(stage);
+    if starts::kill_if_idle(stage).await? {
+        for step in &steps {
+            write(stage, &mut writer, step).await?;
+        }
+        if family == Family::Transactions {
+            writer.write_aborted_samples().await?;
+            stage.note_fault(FaultKind::Input, "The input ended with an aborted transaction.");
+        }
+        starts::start_with_input(stage).await?;
+    }
+    let later = &steps[before_start..];
+    if !later.is_empty() {
+        write_in_turn(stage, &mut writer, later, later.len()).await?;
     }
     Ok(())
+}
+
+/// Writes the first `count` steps, and returns whether the application has got past them.
+async fn write_in_turn(
+    stage: &Stage<'_>,
+    writer: &mut InputWriter<'_>,
+    steps: &[QuirkInTopics],
+    count: usize,
+) -> Result<bool> {
+    let began = Instant::now();
+    for index in 0..=count {
+        let must_wait = index == count || began.elapsed() < SINGLE_STEPS_TIME;
+        if must_wait && !await_round(stage).await {
+            note_untried(stage, &steps[index..]);
+            skip_accepted_standstill(stage);
+            return Ok(false);
+        }
+        if let Some(step) = steps[..count].get(index) {
+            write(stage, writer, step).await?;
+            if let Change::Ahead(lead) = step.0.change {
+                tokio::time::sleep(lead).await;
+            }
+        }
+    }
+    Ok(true)
+}
+
+async fn write(
+    stage: &Stage<'_>,
+    writer: &mut InputWriter<'_>,
+    (quirk, topics): &QuirkInTopics,
+) -> Result<()> {
+    announce(stage, quirk);
+    for topic in topics {
+        Box::pin(writer.write_changed(quirk.change, topic)).await?;
+    }
+    Ok(())
+}
+
+fn announce(stage: &Stage<'_>, quirk: &Quirk) {
+    stage.record(Event::Quirk(quirk.name.to_owned()));
+    stage.note_fault(FaultKind::Input, format!("The input got records {}.", quirk.description));
+}
+
+/// A request cannot wait for a start, so the restart follows, and finds what they have stored.
+async fn try_in_requests(
+    stage: &Stage<'_>,
+    caller: &InputCaller<'_>,
+    family: Family,
+) -> Result<()> {
+    let own = quirks::ALL.iter().filter(|quirk| quirk.family == family);
+    let steps: Vec<_> =
+        own.filter_map(|quirk| Some((quirk, caller.sample_for(quirk.change)?))).collect();
+    let reason =
+        if family == Family::Timestamps { NO_TIME } else { "its requests could break --verify" };
+    ensure!(!steps.is_empty(), Miss::NoMoment(reason));
+    for (quirk, sample) in steps {
+        starts::await_results(stage).await?;
+        if stage.history(|history| history.round.refused.is_some()) {
+            return Ok(());
+        }
+        announce(stage, quirk);
+        Box::pin(caller.send_changed(quirk.change, sample)).await?;
+    }
+    starts::kill_if_idle(stage).await.map(drop)
 }
 
 /// Waiting for `--stuck-after` would only confirm what the user has accepted, unless a record
@@ -69,12 +131,11 @@ fn skip_accepted_standstill(stage: &Stage<'_>) {
     }
 }
 
-/// The quirks of a family, each with the input topics that can have it.
 async fn possible_steps(
     stage: &Stage<'_>,
     writer: &InputWriter<'_>,
     family: Family,
-) -> Result<Vec<(&'static Quirk, Vec<String>)>> {
+) -> Result<Vec<QuirkInTopics>> {
     let names: Vec<_> = stage.plan.input_topics().map(str::to_owned).collect();
     let admin = stage.admin.with_timeout(RECOVERY_TIMEOUT);
     let settings = Box::pin(admin.topic_settings(&names)).await?;
@@ -99,28 +160,10 @@ async fn await_round(stage: &Stage<'_>) -> bool {
     stage.history(is_past)
 }
 
-/// Whether a kill would hit no work, whose loss or repetition the quirk would be blamed for.
-async fn can_restart(stage: &Stage<'_>) -> bool {
-    if stage.history(|history| history.habits.commits_everything) {
-        await_commit(stage, stage.history(|history| history.round.first)).await;
+fn note_untried(stage: &Stage<'_>, steps: &[QuirkInTopics]) {
+    if steps.is_empty() {
+        return;
     }
-    stage.history(|history| {
-        history.is_caught_up() && (history.is_round_committed() || !history.advances_offsets())
-    })
-}
-
-/// Returns once the application has connected, because a start may take longer than `--wait`.
-async fn start_again(stage: &Stage<'_>) -> Result<()> {
-    let started_ms = now_ms();
-    stage.undo_all().await?;
-    let has_connected = |history: &History| {
-        history.requests_since(started_ms).any(|request| request.time_ms > started_ms)
-    };
-    stage.until_history(stage.plan.stuck_after, has_connected).await;
-    Ok(())
-}
-
-fn note_untried(stage: &Stage<'_>, steps: &[(&'static Quirk, Vec<String>)]) {
     let descriptions: Vec<_> = steps.iter().map(|(quirk, _)| quirk.description).collect();
     stage.record(Event::BlindSpot(format!(
         "The application had not got past its input after --wait, so the test has left out the \

@@ -63,6 +63,26 @@ pub const ALL: &[Scenario] = &[
         }),
     },
     Scenario {
+        name: "call-gets-401",
+        help: "One HTTP call gets the status 401, as when a token has expired",
+        kind: ScenarioKind::Transient,
+        needs: &[Need::Http],
+        aim: Aim::Stream,
+        fault: Dependency(|stage, callee| {
+            Box::pin(calls::fail(stage, callee, Request, Status(401)))
+        }),
+    },
+    Scenario {
+        name: "call-gets-403",
+        help: "One HTTP call gets the status 403, as while permissions change",
+        kind: ScenarioKind::Transient,
+        needs: &[Need::Http],
+        aim: Aim::Stream,
+        fault: Dependency(|stage, callee| {
+            Box::pin(calls::fail(stage, callee, Request, Status(403)))
+        }),
+    },
+    Scenario {
         name: "lost-response",
         help: "One call is executed, but its response is lost",
         kind: ScenarioKind::Transient,
@@ -298,7 +318,7 @@ pub const ALL: &[Scenario] = &[
         name: "bad-record",
         help: "The input has garbage, an empty value, and records with an odd field",
         kind: ScenarioKind::Transient,
-        needs: &[Need::InputTopicOrSamples],
+        needs: &[],
         aim: Aim::OwnInput,
         fault: Own(|stage, _| Box::pin(input::bad_record(stage))),
     },
@@ -314,7 +334,7 @@ pub const ALL: &[Scenario] = &[
         name: "unusual-records",
         help: "The input has unusual headers, new fields, and large or repeated records",
         kind: ScenarioKind::Transient,
-        needs: &[Need::InputTopic],
+        needs: &[],
         aim: Aim::OwnInput,
         fault: Own(|stage, _| Box::pin(quirks::try_family(stage, Family::Contents))),
     },
@@ -330,7 +350,7 @@ pub const ALL: &[Scenario] = &[
         name: "timestamps",
         help: "The input has timestamps in the past and in the future",
         kind: ScenarioKind::Transient,
-        needs: &[Need::InputTopic, Need::NoVerify],
+        needs: &[Need::NoVerify],
         aim: Aim::OwnInput,
         fault: Own(|stage, _| Box::pin(quirks::try_family(stage, Family::Timestamps))),
     },

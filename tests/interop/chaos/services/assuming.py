@@ -212,6 +212,48 @@ def flushes_at_the_last_offset():
                 consumer.commit(own[-1], asynchronous=False)
 
 
+def load_first(inspect_order=lambda _order: None, is_loaded=None):
+    """At its start, it collects the orders that are waiting, and bills them in one go."""
+    consumer, invoices, ends = subscribe(), Invoices(), {}
+    partitions = [TopicPartition("orders", index) for index in range(3)]
+    for committed in consumer.committed(partitions):
+        _, end = consumer.get_watermark_offsets(committed)
+        if end > max(committed.offset, 0):
+            ends[committed.partition] = end
+    waiting = []
+    while ends and (order := consumer.poll(60 if is_loaded else 2)):
+        inspect_order(order)
+        waiting.append(order)
+        if is_loaded and is_loaded(order, ends.get(order.partition(), 0)):
+            ends.pop(order.partition(), None)
+    invoices.store(waiting)
+    commit(consumer)
+    for orders in batches(consumer):
+        invoices.store(orders)
+        commit(consumer)
+
+
+def loads_up_to_the_last_offset():
+    """The cured one loads until nothing more comes."""
+    load_first(is_loaded=None if IS_CURED else lambda order, end: order.offset() >= end - 1)
+
+
+def loads_keys():
+    load_first(lambda order: print(((order.key() or b"") if IS_CURED else order.key()).decode()))
+
+
+def loads_values():
+    load_first(lambda order: print(len((order.value() or b"") if IS_CURED else order.value())))
+
+
+def loads_notes():
+    def read(order):
+        if parse(order) and not IS_CURED:
+            print(json.loads(order.value())["note"])
+
+    load_first(read)
+
+
 def stores_by_offset(conflict):
     """Its results are the ids in the file orders.db."""
     consumer, database = subscribe(), sqlite3.connect("orders.db", timeout=30)

@@ -107,6 +107,25 @@ def retries_a_call(has_key=IS_CURED):
         commit(consumer)
 
 
+def skips_client_errors():
+    """It retries a call unless the status says that the order itself is wrong."""
+    def is_settled(order_id):
+        try:
+            mail(order_id)
+        except HTTPError as error:
+            return error.code < 500 and error.code not in ([401, 403, 429] if IS_CURED else [429])
+        except OSError:
+            return False
+        return True
+
+    consumer = subscribe()
+    for orders in batches(consumer):
+        for order_id in ids(orders):
+            while not is_settled(order_id):
+                time.sleep(0.2)
+        commit(consumer)
+
+
 def retries_through_a_topic():
     """A second consumer tries each failed order again after a second."""
     def retry():

@@ -49,6 +49,11 @@ def responds_early(order_id):
         producer.poll(0)
 
 
+def ignores_old_orders(order_id):
+    """`Orders.place` calls this only for recent orders. The cured one declines the others."""
+    publish([order_id])
+
+
 def writes_a_row_and_an_event(order_id):
     with connect() as connection:
         connection.execute(UPSERT, [order_id])
@@ -97,9 +102,12 @@ class Orders(BaseHTTPRequestHandler):
 
     def place(self, body):
         try:
-            order_id = json.loads(body)["id"]
+            order = json.loads(body)
+            order_id = order["id"]
         except (KeyError, TypeError, ValueError):
             return 400
+        if store is ignores_old_orders and order["created_at"] < "2026":
+            return 422 if IS_CURED else 201
         try:
             store(order_id)
         except (psycopg.Error, KafkaException) as error:

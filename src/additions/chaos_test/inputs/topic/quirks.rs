@@ -8,15 +8,11 @@ use bytes::Bytes;
 use client::admin::configs::Setting;
 use protocol::ids::{TimestampMs, TopicPartition};
 use protocol::record::RecordHeader;
-use serde_json::{Map, Value};
 
 use super::{Draft, InputWriter, Order};
 use crate::history::event::InputKind;
 use crate::inputs::samples::InputSample;
-use crate::quirks::Change;
-
-/// How many records have the quirk. At least two of them have the same generated key.
-const QUIRK_RECORDS: usize = 3;
+use crate::quirks::{Change, QUIRK_RECORDS};
 
 /// How many usual records follow them in their batch.
 const FOLLOWERS: usize = 3;
@@ -54,9 +50,10 @@ impl InputWriter<'_> {
             Change::MovedKey => !sample.has_own_keys() && sample.partitions > 1,
             Change::Insertion(text, times) => {
                 let bytes = QUIRK_RECORDS * text.len() * times + BATCH_RESERVE_BYTES;
-                self.is_json_object(sample) && bytes as u128 <= limit("max.message.bytes")
+                sample.is_json_object(&self.stage.subject.ids.of(0))
+                    && bytes as u128 <= limit("max.message.bytes")
             }
-            Change::Behind(age) | Change::BehindAtStart(age) => {
+            Change::Behind(age) => {
                 (age + CLOCK_RESERVE).as_millis() <= limit("message.timestamp.before.max.ms")
             }
             Change::Ahead(lead) => lead.as_millis() <= limit("message.timestamp.after.max.ms"),
@@ -123,12 +120,6 @@ impl InputWriter<'_> {
         let index = order.kind.sample().expect("the order is for a valid record");
         (&self.stage.subject.samples[index], order)
     }
-
-    fn is_json_object(&self, sample: &InputSample) -> bool {
-        let value = sample.encoded_value(&self.stage.subject.ids.of(0)).unwrap_or_default();
-        let fields = serde_json::from_slice::<Map<String, Value>>(&value);
-        value.starts_with(b"{") && fields.is_ok_and(|fields| !fields.is_empty())
-    }
 }
 
 /// An application may reject a record that differs from what the user's sample says.
@@ -141,8 +132,7 @@ fn needs_results(change: Change, sample: &InputSample) -> bool {
         | Change::Headers(_)
         | Change::Compression(_)
         | Change::Behind(_)
-        | Change::Ahead(_)
-        | Change::BehindAtStart(_) => true,
+        | Change::Ahead(_) => true,
     }
 }
 
@@ -165,7 +155,7 @@ impl Draft {
                 }
             }
             Change::Compression(compression) => self.envelope.compression = compression,
-            Change::Behind(age) | Change::BehindAtStart(age) => {
+            Change::Behind(age) => {
                 self.envelope.timestamp = Some(TimestampMs(now.0 - millis(age)));
             }
             Change::Ahead(lead) => {

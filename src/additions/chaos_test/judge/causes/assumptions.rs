@@ -53,6 +53,9 @@ fn quirk(case: &Case<'_>, family: Family) -> Option<Advice> {
     let descriptions: Vec<_> = suspects.iter().map(|quirk| quirk.description).collect();
     let mut cures: Vec<_> = suspects.iter().map(|quirk| quirk.cure).collect();
     cures.dedup();
+    if case.input.is_request() {
+        cures.push("Or decline such a request, instead of confirming it.");
+    }
     Some(Advice {
         evidence: format!(
             "Nothing was unusual but the records {}.",

@@ -10,6 +10,10 @@ const RETRY: &str = "After a failed call, try again until it works, write a dead
                      skip a record after a few attempts. If it already retries without a limit, \
                      check that the next attempt repeats all the work.";
 
+const DENIED: &str = "The statuses 401 and 403 are about your credentials, and not about the \
+                      record. Renew them and try again, write a dead letter, or exit without a \
+                      commit.";
+
 pub fn ignored_call_error(case: &Case<'_>) -> Option<Advice> {
     let delivered_ms = case.last_delivery_ms()?;
     let (failed_ms, dependency) = case.failed_dependency_since(delivered_ms)?;
@@ -30,7 +34,11 @@ pub fn ignored_call_error(case: &Case<'_>) -> Option<Advice> {
     let has_retried = later_calls().any(|(.., call)| call.records.contains(&case.number));
     require(interrupted_ms.is_none() || !(has_outlasted || has_retried))?;
 
-    let cure = if has_outlasted {
+    let mut calls = history.failed_calls_since(delivered_ms);
+    let is_denied = calls.any(|(.., call)| matches!(call.failure, CallFailure::Status(401 | 403)));
+    let cure = if is_denied {
+        DENIED.to_owned()
+    } else if has_outlasted {
         "The application has retried other calls until they worked. Check that it retries each \
          call after each kind of error, and that the next attempt does not skip the record as one \
          that it has seen."
