@@ -69,9 +69,9 @@ pub use mirror::keys::{
 pub use mirror::start_position::{StartPosition, StartPositionError};
 pub use mirror::{
     MirrorConfig, bootstrap_port, check_mirror_setting, client_security, defers_pid_reset,
-    deletion_delay_ms, describe_mirror, follows_truncation, groups_sync_interval,
-    has_local_retention, keeps_tombstones, loggable, mirror_keys, offset_topics, source_protocol,
-    source_servers, throttled_by_mirror,
+    deletion_delay_ms, describe_mirror, excluded_topic_settings, follows_truncation,
+    groups_sync_interval, has_local_retention, keeps_tombstones, loggable, mirror_keys,
+    offset_topics, source_protocol, source_servers, throttled_by_mirror,
 };
 pub use security::aws::{AwsAccessKey, AwsConfig, AwsMechanism, AwsRole, is_aws_region};
 pub use security::connection::{

@@ -88,22 +88,12 @@ impl MirrorConfig {
             faults.push(fault);
             SourceSecurity::default()
         });
-        let mut topic_properties_exclude =
-            list_or_default(settings, "mirror.topic.properties.exclude");
-        for name in REPLICATION_SETTINGS.map(str::to_owned) {
-            if !topic_properties_exclude.contains(&name) {
-                topic_properties_exclude.push(name);
-            }
-        }
-        if has_local_retention(settings) {
-            topic_properties_exclude.push(r"retention\.(ms|bytes)".to_owned());
-        }
         let text = |name: &str| value(settings, name);
         let config = MirrorConfig {
             bootstrap_servers: source_servers(settings),
             topics_include: list_or_default(settings, "mirror.topics.include"),
             topics_exclude: list_or_default(settings, "mirror.topics.exclude"),
-            topic_properties_exclude,
+            topic_properties_exclude: excluded_topic_settings(settings),
             check_exclude: list_or_default(settings, keys::CHECK_EXCLUDE),
             start_position: text(START_POSITION).parse().unwrap_or_default(),
             replication_factor: text("mirror.replication.factor").parse().ok(),
@@ -214,6 +204,20 @@ pub fn defers_pid_reset(settings: &BTreeMap<String, String>) -> bool {
 /// `mirror.follow.truncation` in a mirror's validated settings.
 pub fn follows_truncation(settings: &BTreeMap<String, String>) -> bool {
     is_on(settings, "mirror.follow.truncation")
+}
+
+/// The patterns of the topic settings that a mirror with these settings does not copy.
+pub fn excluded_topic_settings(settings: &BTreeMap<String, String>) -> Vec<String> {
+    let mut excluded = list_or_default(settings, "mirror.topic.properties.exclude");
+    for name in REPLICATION_SETTINGS.map(str::to_owned) {
+        if !excluded.contains(&name) {
+            excluded.push(name);
+        }
+    }
+    if has_local_retention(settings) {
+        excluded.push(r"retention\.(ms|bytes)".to_owned());
+    }
+    excluded
 }
 
 /// `mirror.local.retention` in a mirror's validated settings.

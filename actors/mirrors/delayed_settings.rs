@@ -132,6 +132,11 @@ impl DelayedSettings {
         })
     }
 
+    /// Whether a change of this key is waiting.
+    pub(in crate::mirrors) fn contains(&self, key: &str) -> bool {
+        self.waiting.contains_key(key)
+    }
+
     /// Whether nothing is waiting.
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()

@@ -96,7 +96,7 @@ fn waiting_settings(
     found
 }
 
-/// The groups that have copied offsets in each topic, and lack them at the source. This compares
+/// The groups that have offsets in each topic, and lack them at the source. This compares
 /// the stored offsets, because a coordinator that has restarted has seen no group vanish.
 async fn deleted_groups(
     context: &MirrorContext,

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use client::admin::configs::SET;
 use config::{DynamicConfig, MirrorConfig};
 use mirror::deletion::PolicyChange;
+use mirror::likeness::{self, Description, SettingName, is_same_setting};
 use mirror::patterns::PatternSet;
 use mirror::problem::Item;
 use protocol::ids::{TopicId, TopicName};
@@ -214,7 +215,7 @@ pub fn to_copy(theirs: &SourceSettings, defaults: &ExplicitSettings) -> Explicit
     let decisive = theirs.effective.iter().filter(|(key, value)| {
         (config::DECISIVE_TOPIC_KEYS.contains(&key.as_str())
             || refuses_more(key, defaults, &theirs.effective))
-            && defaults.get(*key).is_none_or(|ours| differs(ours, value))
+            && defaults.get(*key).is_none_or(|ours| !is_same_setting(ours, value))
     });
     decisive.chain(&theirs.explicit).map(|(key, value)| (key.clone(), value.clone())).collect()
 }
@@ -248,7 +249,7 @@ pub fn differences(
     let pairs =
         theirs.iter().filter_map(|(name, at_source)| Some((name, at_source, ours.get(name)?)));
     let differing =
-        pairs.filter(|(_, at_source, at_destination)| differs(at_source, at_destination));
+        pairs.filter(|(_, at_source, at_destination)| !is_same_setting(at_source, at_destination));
     let items = differing.map(|(key, original, local)| {
         let key = key.clone();
         let original = original.clone();
@@ -262,13 +263,15 @@ pub fn differences(
     items.collect()
 }
 
-/// Compares values, ignoring the order of a list.
-fn differs(left: &str, right: &str) -> bool {
-    left != right && list_items(left) != list_items(right)
-}
-
-fn list_items(value: &str) -> BTreeSet<&str> {
-    value.split(',').map(str::trim).collect()
+/// Describes a topic of either cluster for a comparison.
+pub(super) fn describe<'a>(
+    effective: &'a ExplicitSettings,
+    explicit: &'a ExplicitSettings,
+) -> Description<SettingName<'a>> {
+    let all = explicit.iter().chain(effective);
+    likeness::describe_settings(
+        all.map(|(key, value)| (key.as_str(), value.as_str(), explicit.contains_key(key))),
+    )
 }
 
 /// Returns an error for each resource that was refused.

@@ -9,6 +9,7 @@
 pub(super) mod acls;
 pub(crate) mod denials;
 mod epochs;
+mod failures;
 pub(super) mod on_demand;
 mod partitions;
 pub(super) mod quotas;
@@ -76,7 +77,7 @@ pub async fn run(context: MirrorContext) {
 }
 
 /// The last sync of a drain: copies everything that would stay outdated after the stop. Returns
-/// the result for the offsets; errors of settings and ACLs appear in the stop's summary.
+/// the result for the offsets, with any other failure that the stop must wait for.
 ///
 /// # Errors
 /// The source does not respond, or as [`copy_offsets`].
@@ -90,6 +91,8 @@ pub async fn before_stop(
     Box::pin(quotas::sync(context, Ok(()))).await;
     let copied = locate::copied_topics(context).await;
     let result = settings::sync(context, &config, &copied, purpose).await;
+    let settings_error = result.as_ref().err().cloned();
+    let holdup = Box::pin(failures::holdup(context, &config, purpose, settings_error)).await;
     Box::pin(expiry::remove_deleted(context, &config, scan, purpose)).await?;
     drop(permit);
     // This also finds the share groups that are new.
@@ -99,7 +102,7 @@ pub async fn before_stop(
         Box::pin(group_settings::sync(context, result, ErrorReporting::Differences)).await;
     let now = context.host.clock.wall_time();
     context.shared.syncs.record(context.mirror(), SyncStep::Settings, now, result);
-    uncopied
+    uncopied.map(|uncopied| UncopiedOffsets { holdup: holdup.or(uncopied.holdup), ..uncopied })
 }
 
 /// Lists everything that the source has, and remembers its topics.

@@ -82,7 +82,7 @@ pub struct UncopiedOffsets {
     pub partitions: BTreeSet<TopicIdPartition>,
     /// Groups with members here, for each topic in which their offsets were to change.
     pub groups_in_use: BTreeMap<TopicId, BTreeSet<String>>,
-    /// The records that the newest offsets still wait for.
+    /// The records that the newest offsets still wait for, or a failure that holds up a drain.
     pub holdup: Option<Problem>,
 }
 

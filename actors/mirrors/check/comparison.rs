@@ -13,6 +13,7 @@ use config::CHECK_EXCLUDE;
 use config::MirrorConfig;
 use config::schema::split_list;
 use mirror::SourceError;
+use mirror::likeness::{self, Difference, Direction, Exemption};
 use mirror::patterns::{PatternSet, TopicPatterns};
 use mirror::problem::{Item, Problem, Subject};
 use mirror::verdict::comparison::{Comparison, not_compared};
@@ -35,18 +36,14 @@ use crate::mirrors::error::{Error, join_errors};
 use crate::mirrors::guard::list_source;
 use crate::mirrors::offsets::group_settings::{self, Compare, SourceGroupSettings};
 use crate::mirrors::offsets::{coverage, groups};
+use crate::mirrors::settings;
 use crate::mirrors::settings::write_rules::{OLD_TIMESTAMP_LIMIT, refuses_more};
-use crate::mirrors::settings::{self, Retention};
 use crate::mirrors::source::scan::MetadataScan;
 use crate::mirrors::source::{self, SOURCE_TIMEOUT, SourceSettings};
 use crate::mirrors::sync::acls::AclSelection;
 
 /// The differences in one subject, or why the source did not show it.
 type Compared = Result<Differences, Error>;
-
-/// This setting is not compared. It affects only files that are already deleted, and `dev` and
-/// `drill` lower it.
-const DELETE_DELAY: &str = "file.delete.delay.ms";
 
 /// The context shared by all parts of a comparison.
 struct Comparer<'a> {
@@ -370,28 +367,38 @@ impl Comparer<'_> {
         local: &ExplicitSettings,
         at_source: &SourceSettings,
     ) -> TopicSettings {
-        let is_checked = |key: &str| {
-            ![DELETE_DELAY, settings::MIN_ISR].contains(&key)
-                && !config::is_never_mirrored(key)
-                && !self.ignored.matches(key)
-        };
-        let is_read_only =
-            self.image.topics.by_name(name).is_some_and(|topic| topic.is_read_only());
-        let compared = at_source.effective.clone().into_iter().filter(|(key, _)| is_checked(key));
-        let (stricter, others): (ExplicitSettings, ExplicitSettings) =
-            compared.partition(|(key, _)| refuses_more(key, local, &at_source.effective));
-        let mut others = settings::differences(local, &others, Retention::InForce);
-        for (key, value) in &at_source.explicit {
-            if !local.contains_key(key) && key != OLD_TIMESTAMP_LIMIT && is_checked(key) {
-                others.push(Item::UnsupportedSetting { key: key.clone(), value: value.clone() });
+        let theirs = settings::describe(&at_source.effective, &at_source.explicit);
+        let ours = settings::describe(local, self.image.configs.topic_settings(name));
+        // Applications also notice the settings that the mirror leaves out.
+        let found =
+            likeness::compare(Direction::ToDestination, &PatternSet::default(), &theirs, &ours);
+
+        let mut stricter = Vec::new();
+        let mut others = Vec::new();
+        let mut unsupported = Vec::new();
+        for Difference { name, at_source: original, at_destination, exemption } in found {
+            let is_checked = name.0 != settings::MIN_ISR && !self.ignored.matches(name.0);
+            let Some(original) = original.filter(|_| is_checked) else { continue };
+            let key = name.0.to_owned();
+            let original = original.to_owned();
+            if let Some(value) = at_destination {
+                let is_stricter = refuses_more(&key, local, &at_source.effective);
+                let list = if is_stricter { &mut stricter } else { &mut others };
+                list.push(Item::DifferentSetting { key, local: value.to_owned(), original });
+            } else if exemption != Some(Exemption::Defaults) && key != OLD_TIMESTAMP_LIMIT {
+                unsupported.push(Item::UnsupportedSetting { key, value: original });
             }
         }
+        others.append(&mut unsupported);
+
+        let is_read_only =
+            self.image.topics.by_name(name).is_some_and(|topic| topic.is_read_only());
         TopicSettings {
             has_lower_min_isr: min_isr(local) < min_isr(&at_source.effective),
             is_unknown: at_source.is_unknown(),
             topic: name.to_owned(),
             is_read_only,
-            stricter: settings::differences(local, &stricter, Retention::InForce),
+            stricter,
             others,
         }
     }

@@ -1,7 +1,8 @@
 //! Tracks how long each copied offset has been missing at the source. The time is
 //! stored with the offset, so that it survives restarts, and the group's coordinator expires the
 //! offset when it reaches `offsets.retention.minutes`. A drain asks about such offsets, and can
-//! remove them at once. That includes the start offsets of share groups, which never expire.
+//! remove them at once. That includes the start offsets of share groups, and offsets from before
+//! the mirror's start. Neither of those expires.
 //!
 //! Kafka's lists silently leave out forbidden groups and topics, and the groups of a broker that
 //! is down. So an offset counts as missing only if its topic is visible, and its group's
@@ -11,13 +12,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use config::MirrorConfig;
+use mirror::likeness::{self, Direction, Entry, OffsetName, Origin};
 use mirror::patterns::TopicPatterns;
 use mirror::problem::Problem;
 use net::Client;
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{TopicId, TopicIdPartition};
+use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::OffsetCommitRequest;
+use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -49,6 +52,21 @@ pub(in crate::mirrors) type Copies = BTreeMap<String, BTreeMap<TopicIdPartition,
 enum Kind {
     Committing,
     Share,
+}
+
+impl Kind {
+    /// What an offset is compared by. A share group's can only be deleted for a whole topic.
+    fn place(self, id: TopicIdPartition) -> (TopicId, Option<PartitionIndex>) {
+        (id.topic_id, (self == Kind::Committing).then_some(id.partition))
+    }
+}
+
+/// The offsets that a comparison covers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    Copies,
+    /// Also those from before the mirror's start, unless their group has members here.
+    CopiesAndLeftovers,
 }
 
 /// Records that the source is reachable, and checks the copied offsets if that is due.
@@ -113,7 +131,8 @@ async fn check(
     let mut findings = Findings::default();
     let visit =
         |copies: Copies, at_source: &GroupOffsets| findings.add(&copies, at_source, previous);
-    let errors = compare(context, config, scan, Kind::Committing, &|_| true, visit).await?;
+    let kind = Kind::Committing;
+    let errors = compare(context, config, scan, kind, Extent::Copies, &|_| true, visit).await?;
     let mut results = Committed { errors, ..Committed::default() };
 
     // If nothing is missing, every new count is zero, and that needs no permit.
@@ -134,8 +153,8 @@ async fn check(
     join_errors(results.errors)
 }
 
-/// The copied offsets in the selected topics that the source lacks, of the groups that the mirror
-/// still copies. `scan` has the topics' local ids.
+/// The offsets in the selected topics that the source lacks, and that clients would find after a
+/// drain. `scan` has the topics' local ids.
 ///
 /// # Errors
 /// It is not certain for each of those groups.
@@ -152,7 +171,6 @@ pub(in crate::mirrors) async fn deleted(
     Ok(all)
 }
 
-/// A share group's start offsets can only be deleted for a whole topic.
 async fn deleted_of(
     context: &MirrorContext,
     config: &MirrorConfig,
@@ -166,6 +184,10 @@ async fn deleted_of(
     let visit = |copies: Copies, at_source: &GroupOffsets| {
         for (group, mut origins) in copies.into_iter().filter(|(name, _)| included.matches(name)) {
             let Some(source_offsets) = at_source.get(&group) else {
+                // A group that the source has always hidden was never to be copied.
+                if !origins.values().any(|origin| origin.is_copy()) {
+                    continue;
+                }
                 let message = "the source does not return this group's offsets; if that lasts, \
                                give the mirror's user DESCRIBE on the group, or add it to \
                                mirror.groups.exclude"
@@ -173,16 +195,27 @@ async fn deleted_of(
                 unknown.push(Problem::ItemRefused { item: group, message }.into());
                 continue;
             };
-            origins.retain(|id, _| match kind {
-                Kind::Committing => !source_offsets.contains_key(id),
-                Kind::Share => source_offsets.keys().all(|other| other.topic_id != id.topic_id),
+            let name =
+                |id: &TopicIdPartition| OffsetName { group: &group, place: kind.place(*id) };
+            let theirs: BTreeMap<_, _> = source_offsets
+                .iter()
+                .map(|(id, found)| (name(id), Entry::new(found.offset)))
+                .collect();
+            let ours = origins.iter().map(|(id, origin)| {
+                (name(id), Entry { value: origin.copied_offset, origin: Origin::from(*origin) })
             });
+            let ours: BTreeMap<_, _> = ours.collect();
+            let found = likeness::compare(Direction::ToDestination, &included, &theirs, &ours);
+            let counted = found.into_iter().filter(likeness::Difference::counts);
+            let places: BTreeSet<_> = counted.map(|found| found.name.place).collect();
+            origins.retain(|id, _| places.contains(&kind.place(*id)));
             if !origins.is_empty() {
                 deleted.insert(group, origins);
             }
         }
     };
-    let errors = compare(context, config, scan, kind, is_selected, visit).await?;
+    let extent = Extent::CopiesAndLeftovers;
+    let errors = compare(context, config, scan, kind, extent, is_selected, visit).await?;
     join_errors([errors, unknown].concat())?;
     Ok(deleted)
 }
@@ -228,13 +261,14 @@ pub(in crate::mirrors) async fn remove_deleted(
     join_errors(results.errors)
 }
 
-/// Passes `visit` the copied offsets in the selected topics, for some groups at a time, and the
+/// Passes `visit` the offsets in the selected topics, for some groups at a time, and the
 /// source's offsets of those groups as far as they are certain. Returns why groups were left out.
 async fn compare(
     context: &MirrorContext,
     config: &MirrorConfig,
     scan: &MetadataScan,
     kind: Kind,
+    extent: Extent,
     is_selected: &(dyn Fn(&str) -> bool + Sync),
     mut visit: impl FnMut(Copies, &GroupOffsets) + Send,
 ) -> Result<Vec<Error>, Error> {
@@ -258,6 +292,7 @@ async fn compare(
     }
 
     let included = TopicPatterns::new(&config.groups_include, &config.groups_exclude)?;
+    let with_leftovers = groups_with_leftovers(&listed, extent);
     let reader = LocalReader::open(context, &mut errors).await;
     let mut listed_offsets = None;
     for queries in queries.chunks(GROUPS_PER_READ) {
@@ -266,7 +301,7 @@ async fn compare(
             let origins = origins.iter().map(|(id, origin)| (*id, *origin));
             !image.owns_group(context.mirror(), group, origins)
         });
-        let mut copies = select_copies(origins, &visible_topics, &included);
+        let mut copies = select(origins, &visible_topics, &included, &with_leftovers);
         if copies.is_empty() {
             continue;
         }
@@ -334,16 +369,29 @@ impl Findings {
     }
 }
 
-/// The offsets in these topics that no client has committed here.
-fn select_copies(
+/// The groups whose offsets from before the mirror's start are compared too.
+fn groups_with_leftovers(listed: &[ListedGroup], extent: Extent) -> BTreeSet<&str> {
+    let idle = listed.iter().filter(|group| {
+        extent == Extent::CopiesAndLeftovers && group.group_state.eq_ignore_ascii_case("Empty")
+    });
+    idle.map(|group| group.group_id.as_str()).collect()
+}
+
+/// The offsets in these topics that no client has committed here during mirroring.
+fn select(
     origins: Origins,
     topics: &BTreeMap<&str, TopicId>,
     included: &TopicPatterns,
+    with_leftovers: &BTreeSet<&str>,
 ) -> Copies {
     let topic_ids: BTreeSet<_> = topics.values().collect();
     let mut copies = origins.0;
     copies.retain(|group, origins| {
-        origins.retain(|id, origin| origin.is_copy() && topic_ids.contains(&id.topic_id));
+        let has_leftovers = with_leftovers.contains(group.as_str()) && included.matches(group);
+        origins.retain(|id, origin| {
+            (origin.is_copy() || (has_leftovers && !origin.has_run_here()))
+                && topic_ids.contains(&id.topic_id)
+        });
         // A swap also translates the offsets of excluded groups, which the source has never had.
         !origins.is_empty()
             && (included.matches(group) || !origins.values().any(|origin| origin.is_swapped))

@@ -1,6 +1,7 @@
 //! Copies the quotas that `mirror.quotas.include` selects. As with ACLs, any error leaves the
 //! quotas here as they are.
 
+use mirror::likeness::{DEFAULT_ENTITY, selects_quota};
 use mirror::patterns::PatternSet;
 use mirror::problem::Problem;
 use mirror::sync_step::SyncStep;
@@ -73,12 +74,12 @@ async fn apply(
 
 /// Whether a pattern matches the quota's user, client id or address.
 pub(super) fn matches(patterns: &PatternSet, quota: &SourceQuota) -> bool {
-    quota.entity.iter().any(|part| patterns.matches(name(part)))
+    selects_quota(patterns, quota.entity.iter().map(|part| part.entity_name.as_deref()))
 }
 
 /// The user, client id or address in one part of a quota's entity.
 pub(in crate::mirrors) fn name(part: &SourceEntity) -> &str {
-    part.entity_name.as_deref().unwrap_or("<default>")
+    part.entity_name.as_deref().unwrap_or(DEFAULT_ENTITY)
 }
 
 /// Reads all quotas of the source.

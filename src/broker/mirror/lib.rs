@@ -40,6 +40,7 @@
 //! [`availability`]. [`deletion`] delays the source's deletions, and [`loss`] keeps a disaster
 //! from being copied. [`deleted_keys`] finds the keys whose tombstones a copy has missed, by the
 //! rule in [`key_fate`], with [`key_table`] and [`external_sort`].
+//! [`likeness`] says what a planned move must not leave different.
 //! [`watermarks`] holds back the offsets of groups until their records have arrived.
 //!
 //! # Decisions
@@ -151,6 +152,7 @@ pub mod fetching;
 pub mod key_fate;
 pub mod key_table;
 pub mod keys;
+pub mod likeness;
 pub mod loss;
 pub mod machine;
 pub mod names;

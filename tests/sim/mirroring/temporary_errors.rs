@@ -6,6 +6,7 @@ use std::time::Duration;
 use client::admin::group::commits::{Commits, Committer, GroupCommit};
 use client::topic::Topic;
 use mirror::problem::Problem;
+use operations::request::Deletions;
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
@@ -143,6 +144,28 @@ fn resumed_partition_says_why_it_waits_for_a_topic_without_leaders() {
         pair.row("the reason for the wait", |row| row.reason.is_some()).await;
         faults.insert_error(None);
         pair.row("no more reason", |row| row.reason.is_none()).await;
+    });
+}
+
+#[test]
+fn drain_waits_until_it_has_copied_the_last_change_of_a_setting() {
+    run(async |pair, faults| {
+        let key = "max.message.bytes";
+        pair.standby.start(Start::Keep).await;
+        Box::pin(converge(pair, 0)).await;
+        faults.insert_error(Some((ApiKey::DescribeConfigs, ErrorCode::RequestTimedOut)));
+        pair.source.set(TOPIC_RESOURCE, TOPIC, key, "2000000").await;
+
+        let tool = Tool::new(pair);
+        let recovery = async {
+            sleep(FAULT_TIME * 4).await;
+            faults.insert_error(None);
+        };
+        let (stopped, ()) =
+            tokio::join!(Box::pin(tool.drain_with(Some(Deletions::Keep))), recovery);
+        let failures = stopped.unwrap().outcome.failures;
+        assert!(failures.is_empty(), "{failures:?}");
+        assert_eq!(pair.copied_setting(key).as_deref(), Some("2000000"));
     });
 }
 

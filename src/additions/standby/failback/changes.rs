@@ -1,5 +1,6 @@
-//! The one list of what differs for clients after a failback, besides the records and offsets that
-//! it copies. Neither cluster records who has changed what, so `settlement.rs` asks the user.
+//! Collects what differs for clients after a failback, besides the records and offsets that it
+//! copies. `mirror::likeness` says what counts. Neither cluster records who has changed what, so
+//! `settlement.rs` asks the user.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,6 +12,9 @@ use client::admin::configs::{MIRROR, Setting, SettingsResource};
 use client::admin::quotas::{Entity, Quotas};
 use config::schema::split_list;
 use config::{Properties, QUOTAS_INCLUDE};
+use mirror::likeness::{
+    self, Description, Direction, Entry, Exemption, Origin, QuotaName, SettingName,
+};
 use mirror::patterns::PatternSet;
 use protocol::error_code::ErrorCode;
 
@@ -265,30 +269,13 @@ impl Clusters<'_> {
         let mut topics = self.topics.clone();
         topics.retain(|topic| !self.lost_topics.contains(topic));
         let source_topics = self.source.topic_settings(&topics).await?;
-        let mut changes = Vec::new();
+        let excluded = PatternSet::new(&config::excluded_topic_settings(mirror))?;
+        let mut changes = Changes::default();
         for (topic, on_standby) in self.standby.topic_settings(&topics).await? {
             let Some(at_source) = source_topics.get(&topic) else { continue };
-            changes.extend(setting_changes(&topic, on_standby, at_source));
+            changes.add(compare_settings(&topic, &on_standby, at_source, &excluded), None);
         }
-
-        let excluded = PatternSet::new(&list(mirror, PROPERTIES_EXCLUDE))?;
-        let has_local_retention = config::has_local_retention(mirror);
-        Ok(Changes::of(changes, |difference| {
-            let StandbyDifference::Setting {
-                key,
-                on_standby: Some(ours),
-                at_source: Some(theirs),
-                ..
-            } = difference
-            else {
-                return false;
-            };
-            let is_local =
-                excluded.matches(key) || (has_local_retention && key.starts_with("retention."));
-            // A copy has no policy while a change at the source waits for the deletion delay.
-            let is_waiting = key == "cleanup.policy" && ours.is_empty();
-            !is_local && !is_waiting && config::check_topic_setting(key, theirs).is_ok()
-        }))
+        Ok(changes)
     }
 }
 
@@ -351,81 +338,89 @@ fn acl_changes(
     })
 }
 
-/// A quota that only the standby has is its own. One that is still a copy has changed only at the
-/// source.
+/// `copied` has the standby's quotas that no client has changed there.
 fn quota_changes(
     on_standby: &AllQuotas,
     at_source: &AllQuotas,
     copied: &AllQuotas,
     selected: &PatternSet,
 ) -> Changes {
-    let is_selected = |entity: &Entity| {
-        !selected.is_empty() && entity.values().flatten().all(|name| selected.matches(name))
-    };
-    let mut changes = Changes::default();
-    for (entity, all) in on_standby {
-        let value = |quotas: &AllQuotas, key: &String| quotas.get(entity)?.get(key).copied();
-        let mut changed = all.clone();
-        changed.retain(|key, ours| value(at_source, key) != Some(*ours));
-        let (own, others): (Quotas, Quotas) = changed.into_iter().partition(|(key, ours)| {
-            is_selected(entity)
-                && value(at_source, key).is_some()
-                && value(copied, key) != Some(*ours)
-        });
-        for (list, quotas) in [(&mut changes.to_choose, own), (&mut changes.others, others)] {
-            if !quotas.is_empty() {
-                list.push(StandbyDifference::Quotas { entity: entity.clone(), quotas });
-            }
-        }
+    let copied = describe_quotas(copied);
+    let mut ours = describe_quotas(on_standby);
+    for (name, entry) in &mut ours {
+        entry.origin = if copied.get(name) == Some(&*entry) { Origin::Copy } else { Origin::Own };
     }
 
-    for (entity, all) in at_source.iter().filter(|(entity, _)| is_selected(entity)) {
-        let mut quotas = all.clone();
-        quotas.retain(|key, _| on_standby.get(entity).is_none_or(|ours| !ours.contains_key(key)));
-        if !quotas.is_empty() {
-            let entity = entity.clone();
-            changes.to_choose.push(StandbyDifference::QuotasOnlyAtSource { entity, quotas });
-        }
-    }
-    changes
-}
-
-/// Whether two values of a setting mean the same, although brokers may spell them differently.
-fn is_same_value(ours: Option<&str>, theirs: Option<&str>) -> bool {
-    let items = |value: &str| {
-        // Only fractions are parsed, because a large integer would be rounded.
-        let item = |item: &str| match item.parse::<f64>() {
-            Ok(number) if item.contains('.') => number.to_string(),
-            Ok(_) | Err(_) => item.to_ascii_lowercase(),
+    let mut changed = AllQuotas::new();
+    let mut removed = AllQuotas::new();
+    let mut others = AllQuotas::new();
+    let theirs = describe_quotas(at_source);
+    for found in likeness::compare(Direction::ToSource, selected, &theirs, &ours) {
+        let (list, value) = match (found.at_destination, found.at_source) {
+            (Some(value), _) if found.counts() => (&mut changed, value),
+            (Some(value), _) => (&mut others, value),
+            (None, Some(value)) if found.counts() => (&mut removed, value),
+            (None, _) => continue,
         };
-        value.split(',').map(str::trim).map(item).collect::<BTreeSet<_>>()
-    };
-    ours.map(items) == theirs.map(items)
+        let QuotaName { entity, key } = found.name;
+        list.entry(entity.clone()).or_default().insert(key.to_owned(), value);
+    }
+
+    let of_standby = |(entity, quotas)| StandbyDifference::Quotas { entity, quotas };
+    let of_source = |(entity, quotas)| StandbyDifference::QuotasOnlyAtSource { entity, quotas };
+    let to_choose = changed.into_iter().map(of_standby).chain(removed.into_iter().map(of_source));
+    Changes {
+        to_choose: to_choose.collect(),
+        others: others.into_iter().map(of_standby).collect(),
+        ..Changes::default()
+    }
 }
 
-/// Defaults that differ between the clusters are left out, because nobody has changed them.
+fn describe_quotas(all: &AllQuotas) -> Description<QuotaName<'_>> {
+    let entries = all.iter().flat_map(|(entity, quotas)| {
+        quotas.iter().map(move |(key, value)| (QuotaName { entity, key }, Entry::new(*value)))
+    });
+    entries.collect()
+}
+
+/// The settings that both clusters know, and in which a topic differs.
 pub(super) fn setting_changes(
     topic: &str,
-    on_standby: BTreeMap<String, Setting>,
+    on_standby: &BTreeMap<String, Setting>,
     at_source: &BTreeMap<String, Setting>,
 ) -> Vec<StandbyDifference> {
-    let mut changes = Vec::new();
-    for (key, ours) in on_standby {
-        let Some(theirs) = at_source.get(&key) else { continue };
-        let is_set = ours.is_explicit || theirs.is_explicit;
-        let is_same = is_same_value(ours.value.as_deref(), theirs.value.as_deref());
-        if is_set && !is_same && !config::is_never_mirrored(&key) {
-            let on_standby = ours.value;
-            let at_source = theirs.value.clone();
-            changes.push(StandbyDifference::Setting {
+    let mut changes = compare_settings(topic, on_standby, at_source, &PatternSet::default());
+    changes.to_choose.append(&mut changes.others);
+    changes.to_choose
+}
+
+fn compare_settings(
+    topic: &str,
+    on_standby: &BTreeMap<String, Setting>,
+    at_source: &BTreeMap<String, Setting>,
+    excluded: &PatternSet,
+) -> Changes {
+    let [theirs, ours] = [at_source, on_standby].map(describe_settings);
+    let mut changes = Changes::default();
+    for found in likeness::compare(Direction::ToSource, excluded, &theirs, &ours) {
+        let is_known = found.at_source.is_some() && found.at_destination.is_some();
+        if is_known && found.exemption != Some(Exemption::Defaults) {
+            let list = if found.counts() { &mut changes.to_choose } else { &mut changes.others };
+            list.push(StandbyDifference::Setting {
                 topic: topic.to_owned(),
-                key,
-                on_standby,
-                at_source,
+                key: found.name.0.to_owned(),
+                on_standby: found.at_destination.map(str::to_owned),
+                at_source: found.at_source.map(str::to_owned),
             });
         }
     }
     changes
+}
+
+fn describe_settings(settings: &BTreeMap<String, Setting>) -> Description<SettingName<'_>> {
+    likeness::describe_settings(settings.iter().filter_map(|(key, setting)| {
+        Some((key.as_str(), setting.value.as_deref()?, setting.is_explicit))
+    }))
 }
 
 #[cfg(test)]
@@ -472,9 +467,10 @@ mod tests {
 
     #[test]
     fn quota_needs_a_choice_if_the_standby_may_have_changed_or_removed_the_sources() {
+        let entity = || Entity::from([("user".to_owned(), None)]);
         let all = |values: &[(&str, f64)]| {
             let quotas = values.iter().map(|(key, value)| ((*key).to_owned(), *value));
-            AllQuotas::from([(Entity::new(), quotas.collect())])
+            AllQuotas::from([(entity(), quotas.collect())])
         };
         let on_standby = all(&[("changed", 2.0), ("outdated", 1.0), ("own", 1.0)]);
         let at_source = all(&[("changed", 1.0), ("outdated", 2.0), ("removed", 1.0)]);
@@ -484,9 +480,9 @@ mod tests {
 
         let one = |key: &str, value| Quotas::from([(key.to_owned(), value)]);
         let expected = [
-            StandbyDifference::Quotas { entity: Entity::new(), quotas: one("changed", 2.0) },
+            StandbyDifference::Quotas { entity: entity(), quotas: one("changed", 2.0) },
             StandbyDifference::QuotasOnlyAtSource {
-                entity: Entity::new(),
+                entity: entity(),
                 quotas: one("removed", 1.0),
             },
         ];
@@ -494,23 +490,16 @@ mod tests {
     }
 
     #[test]
-    fn spelling_of_a_value_is_no_difference() {
-        let is_same = |ours, theirs| is_same_value(Some(ours), Some(theirs));
-        assert!(is_same("0", "0.0") && is_same("compact,delete", "delete, compact"));
-        assert!(!is_same("9223372036854775807", "9223372036854775806") && !is_same("", "delete"));
-    }
-
-    #[test]
-    fn different_setting_is_listed_only_if_either_topic_sets_it() {
-        let retention = |value: &str, is_explicit| {
+    fn setting_that_no_mirror_copies_needs_no_choice() {
+        let with = |value: &str| {
             let value = Some(value.to_owned());
-            let setting = Setting { value, is_default: false, is_explicit };
-            BTreeMap::from([("retention.ms".to_owned(), setting)])
+            let setting = Setting { value, is_default: false, is_explicit: true };
+            let keys = ["min.insync.replicas", "retention.ms"];
+            BTreeMap::from(keys.map(|key| (key.to_owned(), setting.clone())))
         };
-        let count = |ours, theirs| setting_changes("orders", ours, &theirs).len();
-        assert_eq!(count(retention("1", true), retention("2", false)), 1);
-        assert_eq!(count(retention("1", false), retention("2", true)), 1);
-        assert_eq!(count(retention("1", false), retention("2", false)), 0);
-        assert_eq!(count(retention("1", true), retention("1", false)), 0);
+        let mirror = Properties::from([(PROPERTIES_EXCLUDE.to_owned(), "flush.ms".to_owned())]);
+        let excluded = PatternSet::new(&config::excluded_topic_settings(&mirror)).unwrap();
+        let changes = compare_settings("orders", &with("1"), &with("2"), &excluded);
+        assert_eq!((changes.to_choose.len(), changes.others.len()), (1, 1));
     }
 }

@@ -219,13 +219,14 @@ impl Creation {
 
     /// Refuses settings with which the source would delete restored records, because the standby
     /// would then follow it.
-    fn compare(&mut self, topic: &str, mut ours: Settings, theirs: &Settings) {
+    fn compare(&mut self, topic: &str, ours: Settings, theirs: &Settings) {
         // An earlier run has made this comparison before it relaxed the settings.
         if is_relaxed(theirs) {
             return;
         }
         let policy = value(theirs, "cleanup.policy").unwrap_or_default();
-        let needed = with_policy(ours.clone());
+        self.differences.extend(setting_changes(topic, &ours, theirs));
+        let needed = with_policy(ours);
         for key in config::DECISIVE_TOPIC_KEYS {
             let is_in_force = (policy.contains("delete") || !key.starts_with("retention."))
                 && (policy.contains("compact") || !key.contains("compaction"));
@@ -237,10 +238,7 @@ impl Creation {
                     [topic, key, found, expected].map(str::to_owned);
                 self.blockers.push(Blocker::TopicKeepsLess { topic, key, found, expected });
             }
-            // Applications depend on these values, even if they come from the brokers' defaults.
-            ours.entry(key.to_owned()).and_modify(|setting| setting.is_explicit = true);
         }
-        self.differences.extend(setting_changes(topic, ours, theirs));
     }
 }
 
@@ -272,7 +270,7 @@ impl AbsentTopic {
         let mut replaced = Vec::new();
         if !is_new {
             let needed = with_policy(ours.clone());
-            replaced = setting_changes(&topic.name, ours, &needed);
+            replaced = setting_changes(&topic.name, &ours, &needed);
             ours = needed;
             choose_safe_replication(&mut ours, &defaults, replicas);
             if is_timestamp_type_unknown {

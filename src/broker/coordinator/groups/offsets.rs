@@ -363,7 +363,8 @@ pub(super) fn places_in_transactions(cx: &Context<'_>, group: &str) -> BTreeSet<
 }
 
 /// Stores copied offsets again, with the time for which their source has lacked them. Skips those
-/// that were replaced or removed after the mirror read them, or are about to be.
+/// that were replaced or removed after the mirror read them, or are about to be. A drain can also
+/// remove an offset from before the mirror's start, until its partition is stopped.
 fn with_missing_time(cx: &Context<'_>, request: &OffsetCommitRequest) -> PendingCommit {
     let group_id = &request.group_id;
     let stored = cx.offsets.finder(group_id);
@@ -374,8 +375,10 @@ fn with_missing_time(cx: &Context<'_>, request: &OffsetCommitRequest) -> Pending
             let place = (topic.name.clone(), partition.partition_index);
             let current = stored(&place)
                 .map(|found| found.after_truncations(group_id, place.1, cx.mirrored));
+            let id = partition_id(topic.topic_id, partition.partition_index);
+            let is_drained = request.missing_ms == MISSING_FOR_GOOD && cx.mirrored.is_mirrored(id);
             if let Some(copy) = current
-                && copy.origin.is_copy()
+                && (copy.origin.is_copy() || (is_drained && !copy.origin.has_run_here()))
                 && copy.origin.copied_offset == partition.committed_offset
                 && !pending.contains(&place)
                 && !cx.is_being_removed(&name_of(group_id, &place))

@@ -9,6 +9,7 @@ use client::admin::Admin;
 use client::admin::offsets::by_topic;
 use client::topic::{Isolation, PartitionReader, Topic};
 use mirror::keys::coordinator_of;
+use mirror::likeness::{self, Direction, Entry, OffsetName};
 use protocol::batch::RecordBatch;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
@@ -125,17 +126,24 @@ async fn only_at_source(
     let compared = partitions.iter().filter(|partition| has_common_history(partition));
     let compared: BTreeSet<_> = compared.map(|partition| &partition.id).collect();
 
-    let mut missing = BTreeMap::new();
+    let groups = Box::pin(find_groups(context, partitions, PendingOffsets::Ignore)).await?;
+    let mut theirs = BTreeMap::new();
     for (group, commits) in &at_source.found {
-        if patterns.matches(&group.id) {
-            for (id, commit) in commits.iter().filter(|(id, _)| compared.contains(*id)) {
-                missing.insert((group.id.clone(), id.clone()), commit.offset);
-            }
+        for (place, commit) in commits.iter().filter(|(id, _)| compared.contains(*id)) {
+            theirs.insert(OffsetName { group: &group.id, place }, Entry::new(commit.offset));
         }
     }
-    for group in Box::pin(find_groups(context, partitions, PendingOffsets::Ignore)).await? {
-        for id in group.commits.into_keys() {
-            missing.remove(&(group.id.clone(), id));
+    let mut ours = BTreeMap::new();
+    for group in &groups {
+        for (place, commit) in &group.commits {
+            ours.insert(OffsetName { group: &group.id, place }, Entry::new(commit.offset));
+        }
+    }
+
+    let mut missing = BTreeMap::new();
+    for found in likeness::compare(Direction::ToSource, &patterns, &theirs, &ours) {
+        if let Some(offset) = found.at_source.filter(|_| found.counts()) {
+            missing.insert((found.name.group.to_owned(), found.name.place.clone()), offset);
         }
     }
     missing.retain(|reader, _| !context.warnings.borrow().uncopied_offsets.contains(reader));

@@ -5,6 +5,7 @@ use protocol::messages::OffsetCommitRequest;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use protocol::offset_origin::MISSING_FOR_GOOD;
 
 use super::shard::{Shard, topic_id};
 use crate::groups::GroupCommand;
@@ -57,4 +58,14 @@ fn missing_time_does_not_undo_a_change_that_is_being_appended() {
         drop(shard.machine.handle(TimestampMs(1), RequestId(2), change));
         assert!(!report_missing(&mut shard));
     }
+}
+
+#[test]
+fn late_drain_removes_no_offset_in_a_writable_partition() {
+    let mut shard = Shard::new(&[("t", 1)]);
+    shard.send(GroupCommand::CommitOffsets { request: commit_of(COPIED), api_version: 10 });
+    let before = shard.log.clone();
+    let request = OffsetCommitRequest { missing_ms: MISSING_FOR_GOOD, ..commit_of(-1) };
+    shard.send(GroupCommand::CopyOffsets(request));
+    assert_eq!(shard.log, before);
 }
