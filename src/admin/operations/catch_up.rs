@@ -1,12 +1,14 @@
 //! Waits until started topics have caught up with the source or failed, and sums up.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::time::Duration;
 
 use client::{Error, Result};
 use mirror::MirroringState;
 use mirror::problem::Problem;
 use protocol::messages::check_mirror_source_request::SourceCheck;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::admin::{MirrorAdmin, OffsetCopyOccasion};
@@ -25,6 +27,13 @@ const MS_PER_TOPIC: usize = 20;
 
 /// How long offset topics are awaited while a partition that is not awaited holds them back.
 const HOLDUP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time limit for a query of the source's end offsets, and the pause before the next one.
+const ENDS_TIMEOUT_MS: i32 = 30_000;
+const ENDS_PAUSE: Duration = Duration::from_secs(30);
+
+/// The last stable offsets of the source, by topic and partition.
+type SourceEnds = BTreeMap<(String, i32), i64>;
 
 /// The partitions at the end of the wait.
 pub struct CaughtUp {
@@ -59,8 +68,14 @@ pub async fn wait(
 ) -> Result<Option<CaughtUp>> {
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
     let mut progress = CatchUp::default();
+    let watching = watch_ends(admin, mirror, topics, progress.ends.clone());
     let status = |rows: &[PartitionRow]| progress.status(&names, rows, Instant::now());
-    let rows = match wait::follow(admin, mirror, &names, 0, options, status).await {
+    let waited = tokio::select! {
+        biased;
+        never = Box::pin(watching) => match never {},
+        waited = Box::pin(wait::follow(admin, mirror, &names, 0, options, status)) => waited,
+    };
+    let rows = match waited {
         Ok(description) => description.rows,
         Err(WaitError::Cancelled | WaitError::TimedOut(_)) => return Ok(None),
         Err(WaitError::Refused(error)) => return Err(error),
@@ -68,6 +83,33 @@ pub async fn wait(
     let removed = topics.iter().filter(|name| !rows.iter().any(|row| row.topic == **name));
     let removed_topics = removed.cloned().collect();
     Ok(Some(CaughtUp { topics: progress.summary(&rows), removed_topics, rows }))
+}
+
+/// Finds out where the source's logs end. The lag of a topic that was already running may predate
+/// the latest writes. Later queries only lower the ends, in case the source has lost records.
+async fn watch_ends(
+    admin: &MirrorAdmin,
+    mirror: &str,
+    topics: &[String],
+    ends: watch::Sender<Option<SourceEnds>>,
+) -> Infallible {
+    let topics = TopicSelector::names(topics.to_vec());
+    let request = TopicRequest::new(mirror, &topics);
+    let mut lowest = SourceEnds::new();
+    loop {
+        let check = SourceCheck { timeout_ms: ENDS_TIMEOUT_MS, ..Default::default() };
+        // Best effort: the partitions themselves report a source that does not respond.
+        let status = admin.check_source(&request, check).await.unwrap_or_default();
+        for partition in status.partitions {
+            let end = partition.last_stable_offset;
+            if end >= 0 {
+                let key = (partition.topic_name, partition.partition_index);
+                lowest.entry(key).and_modify(|known| *known = end.min(*known)).or_insert(end);
+            }
+        }
+        ends.send_replace(Some(lowest.clone()));
+        tokio::time::sleep(ENDS_PAUSE).await;
+    }
 }
 
 /// Copies the offsets of groups once more, so that a failover finds them. Returns a problem
@@ -110,6 +152,12 @@ fn is_fetched(row: &PartitionRow) -> bool {
         && !matches!(row.reason, Some(Problem::LeaderUnreachable { .. }))
 }
 
+/// Whether a partition's lag includes the records that the source had when the wait began.
+fn has_seen_end(row: &PartitionRow, ends: &SourceEnds) -> bool {
+    let end = ends.get(&(row.topic.clone(), row.partition));
+    row.source.end_offset.zip(end).is_none_or(|(seen, end)| seen >= *end)
+}
+
 /// Whether an offset topic is held back by another partition. If that partition is awaited too, it
 /// keeps the wait going. Otherwise the last copy of offsets reports it.
 fn waits_for_other_topics(row: &PartitionRow) -> bool {
@@ -128,6 +176,8 @@ fn lag(rows: &[PartitionRow]) -> Count {
 /// Decides from successive descriptions when the wait is over.
 #[derive(Default)]
 struct CatchUp {
+    /// Where the source's logs ended when the wait began; `None` until the query has returned.
+    ends: watch::Sender<Option<SourceEnds>>,
     /// Partitions that were seen in another state than STOPPED, in which a start finds them.
     begun: BTreeSet<(String, i32)>,
     /// Topics that have appeared in a description.
@@ -149,11 +199,14 @@ impl CatchUp {
         let has_no_lag =
             |row: &PartitionRow| row.lag.is_some_and(|lag| lag == 0 || row.is_offset_topic);
         let level = rows.iter().filter(|row| is_fetched(row) && has_no_lag(row));
-        for row in level {
+        let ends = self.ends.borrow();
+        for row in level.filter(|row| ends.as_ref().is_some_and(|ends| has_seen_end(row, ends))) {
             let target =
                 self.targets.entry((row.topic.clone(), row.partition)).or_insert(i64::MAX);
             *target = row.source.end_offset.unwrap_or(0).min(*target);
         }
+        drop(ends);
+
         // The sync error that says an offset topic waits is cleared only by the next copy.
         let is_awaited =
             |row: &PartitionRow| !self.has_reached_target(row) && !cannot_catch_up(row);
@@ -216,6 +269,24 @@ mod tests {
     use super::*;
     use crate::rows::row;
 
+    fn without_ends() -> CatchUp {
+        CatchUp { ends: watch::Sender::new(Some(SourceEnds::new())), ..CatchUp::default() }
+    }
+
+    #[test]
+    fn lag_that_predates_the_sources_end_does_not_end_the_wait() {
+        let mut progress = CatchUp::default();
+        let now = Instant::now();
+        let rows = [row("a", 0, 0)];
+        assert!(!progress.status(&["a"], &rows, now).is_over);
+
+        let seen = rows[0].source.end_offset.unwrap();
+        for (end, is_over) in [(seen + 1, false), (seen, true)] {
+            progress.ends.send_replace(Some([(("a".to_owned(), 0), end)].into()));
+            assert_eq!(progress.status(&["a"], &rows, now).is_over, is_over);
+        }
+    }
+
     fn failed(topic: &str, partition: i32) -> PartitionRow {
         let reason = Some(Problem::other("the user lacks READ"));
         PartitionRow { state: "FAILED".into(), reason, ..row(topic, partition, -1) }
@@ -223,7 +294,7 @@ mod tests {
 
     #[test]
     fn partition_under_load_stays_caught_up_once_it_has_caught_up() {
-        let mut progress = CatchUp::default();
+        let mut progress = without_ends();
         let now = Instant::now();
         let status = progress.status(&["a"], &[row("a", 0, 0), row("a", 1, 7)], now);
         assert!(!status.is_over);
@@ -237,7 +308,7 @@ mod tests {
 
     #[test]
     fn partition_has_caught_up_only_once_its_high_watermark_has() {
-        let mut progress = CatchUp::default();
+        let mut progress = without_ends();
         let now = Instant::now();
         let unreplicated = row("a", 0, 0).with(|row| row.destination.high_watermark = Some(60));
         assert!(!progress.status(&["a"], &[unreplicated], now).is_over);
@@ -246,7 +317,7 @@ mod tests {
 
     #[test]
     fn a_topic_that_is_not_described_yet_is_not_complete() {
-        let mut progress = CatchUp::default();
+        let mut progress = without_ends();
         let now = Instant::now();
         assert!(!progress.status(&["a"], &[], now).is_over);
         assert!(!progress.status(&["a", "b"], &[row("a", 0, 0)], now).is_over);
@@ -256,7 +327,7 @@ mod tests {
 
     #[test]
     fn failed_partitions_get_time_for_a_retry() {
-        let mut progress = CatchUp::default();
+        let mut progress = without_ends();
         let now = Instant::now();
         let rows = [row("a", 0, 0), failed("a", 1)];
         let status = progress.status(&["a"], &rows, now);
@@ -275,7 +346,7 @@ mod tests {
 
     #[test]
     fn topics_that_others_pause_or_delete_are_not_waited_for() {
-        let mut progress = CatchUp::default();
+        let mut progress = without_ends();
         let now = Instant::now();
         assert!(
             !progress.status(&["a", "b", "c"], &[row("a", 0, 0), row("b", 0, 5)], now).is_over
@@ -289,7 +360,7 @@ mod tests {
         }
         assert!(!progress.status(&["a", "b"], &rows, later).is_over);
         assert!(progress.status(&["a", "b"], &rows, later + FAILURE_TIMEOUT).is_over);
-        let mut deleted = CatchUp::default();
+        let mut deleted = without_ends();
         assert!(!deleted.status(&["a", "b"], &[row("a", 0, 0), row("b", 0, 5)], now).is_over);
         assert!(!deleted.status(&["a", "b"], &[row("a", 0, 0)], now).is_over);
         assert!(deleted.status(&["a", "b"], &[row("a", 0, 0)], later).is_over);

@@ -21,8 +21,9 @@ use protocol::messages::list_offsets_response::{
 use protocol::messages::preview_mirror_start_response::{PartitionTruncation, StartPreview};
 use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
 use protocol::messages::{
-    DescribeMirrorDetailsResponse, FetchResponse, ListOffsetsResponse, PreviewMirrorStartResponse,
-    StartMirroringResponse, StopMirrorTopicsResponse, stop_mirror_topics_response,
+    CheckMirrorSourceResponse, DescribeMirrorDetailsResponse, FetchResponse, ListOffsetsResponse,
+    PreviewMirrorStartResponse, StartMirroringResponse, StopMirrorTopicsResponse,
+    stop_mirror_topics_response,
 };
 use wording::importance::Verbosity;
 
@@ -86,6 +87,9 @@ impl FailedOver {
         }
         if let Request::DescribeMirrorDetails(_) = request {
             return described(&state).into();
+        }
+        if let Request::CheckMirrorSource(_) = request {
+            return CheckMirrorSourceResponse::default().into();
         }
         if let Request::ListOffsets(request) = request {
             let is_earliest = request.topics[0].partitions[0].timestamp == -2;
