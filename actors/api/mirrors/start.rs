@@ -287,6 +287,10 @@ async fn prepare(
         if resolve_patterns {
             check_matching(&listing, &patterns)?;
             add_matching(&mut request.topics, &listing, &patterns);
+            let hidden = listing::hidden(context, &request.mirror_name, &listing, &patterns);
+            let hidden = Box::pin(hidden).await?;
+            // Those that the request names have been refused above.
+            refused.extend(hidden.into_iter().filter(|topic| !seen.contains(&topic.name)));
         }
     }
     let mut settings = StartSettings::read(context, &request).await?;
