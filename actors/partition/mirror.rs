@@ -44,7 +44,7 @@ use mirror::problem::Problem;
 use mirror::retry::FailureRetries;
 use mirror::{
     ControllerRecord, DesiredState, LeadershipEvent, MirrorEvent, MirroringState, PartitionMirror,
-    StoredState, WriteAccess,
+    SourceError, SourceEvent, StoredState, WriteAccess,
 };
 use protocol::backoff::Backoff;
 use protocol::ids::{LeaderEpoch, MirrorIncarnation, Offset, ProducerId, TimestampMs};
@@ -99,6 +99,9 @@ pub enum MirrorInput {
     /// An operator allows a partition that cannot follow its source to discard the conflicting
     /// records.
     Discard,
+    /// The source has deleted or replaced the topic. Only a FAILED partition needs this, because
+    /// the others query the source themselves.
+    TopicGone(SourceError),
     /// A producer got an error that it does not retry.
     WriteFailed(ProducerId),
     /// Damage has appeared in the log, or may be gone.
@@ -364,6 +367,11 @@ impl PartitionState {
                 self.feed(LeadershipEvent::ControllerChanged { desired, record });
             }
             MirrorInput::Discard => self.feed(LeadershipEvent::DiscardAllowed),
+            MirrorInput::TopicGone(error) => {
+                if self.replica.mirror().state() == MirroringState::Failed {
+                    self.feed(SourceEvent::Failed(error));
+                }
+            }
             MirrorInput::WriteFailed(producer) => self.step(LeaderEvent::ProducerFailed(producer)),
             MirrorInput::DamageChanged => runner.repair_from_source(),
             MirrorInput::Describe(reply) => {

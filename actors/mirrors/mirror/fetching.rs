@@ -71,6 +71,10 @@ impl Fetching {
         self.partitions.values().map(|fetched| fetched.partition.topic.clone())
     }
 
+    pub(super) fn contains(&self, id: TopicIdPartition) -> bool {
+        self.partitions.contains_key(&id)
+    }
+
     /// An outage of the source is over: all partitions are notified of the next one.
     pub(super) fn end_outage(&mut self) {
         for fetched in self.partitions.values_mut() {

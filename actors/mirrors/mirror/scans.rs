@@ -17,6 +17,7 @@ use crate::mirrors::context::MirrorContext;
 use crate::mirrors::source::partition_log::SourcePartitionLog;
 use crate::mirrors::source::scan::{MetadataScan, Missing, TopicFault};
 use crate::mirrors::source::{self, CallError};
+use crate::partition::mirror::MirrorInput;
 use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::mailbox::respond;
 use crate::runtime::tasks::AbortOnDrop;
@@ -221,6 +222,13 @@ impl MirrorState {
         self.recorded_cluster_id = None;
         self.release_partitions_not_led();
         self.refresh();
+        // The coordinator has just requested a scan.
+        if !self.shared.is_coordinated_by(&self.host)
+            && self.shared.is_source_usable()
+            && !self.unfetched_partitions().is_empty()
+        {
+            self.request_scan();
+        }
         self.query_paused_ends();
         self.schedule_refresh();
     }
@@ -306,6 +314,37 @@ impl MirrorState {
             self.respond_to(query);
         }
         self.reassign_all();
+        self.announce_gone_topics();
+    }
+
+    /// The partitions of active topics that are led here, but not fetched.
+    fn unfetched_partitions(&self) -> Vec<SourcePartition> {
+        let image = self.host.image();
+        let mut unfetched = Vec::new();
+        for topic in image.active_topics(&self.shared.name) {
+            let led = topic.led_by(self.host.node_id()).map(|(id, _)| id);
+            let ids = led.filter(|id| !self.fetching.contains(*id));
+            unfetched.extend(ids.map(|id| SourcePartition::of(&image, topic, id.partition)));
+        }
+        unfetched
+    }
+
+    /// A partition that has failed permanently sends no queries, so it would not notice by itself
+    /// that its topic is gone.
+    fn announce_gone_topics(&self) {
+        let Some(scan) = &self.scans.latest else { return };
+        for partition in self.unfetched_partitions() {
+            let error = match scan.leader(&partition) {
+                Err(TopicFault::Failed(error @ SourceError::TopicRecreated { .. })) => error,
+                Err(TopicFault::Missing) if self.scans.is_deleted(&partition.topic) => {
+                    SourceError::TopicDeleted
+                }
+                Ok(_) | Err(TopicFault::Failed(_) | TopicFault::Missing) => continue,
+            };
+            if let Some(handle) = self.partitions.get(&partition.id()) {
+                handle.mirror(MirrorInput::TopicGone(error));
+            }
+        }
     }
 
     /// A refused login is logged once, like an unreachable source, although it is tried again.

@@ -19,6 +19,9 @@ use Cluster::{A, B};
 /// How often the operator reads the verdict, and acts on it.
 const ROUNDS_MAX: usize = 8;
 
+/// A single broker must lack a topic for 30 seconds before a mirror believes that it was deleted.
+const DELETION_CONFIRMED_MS: u64 = 31_000;
+
 const DRAIN: &str = "--drain --quiet-period 1s --timeout 20s";
 const GIVE_UP: &str = "--discard-local-records --export FILE";
 const FAILBACK_OPTIONS: &str = "--from SOURCE --quiet-period 1s --timeout 20s";
@@ -202,6 +205,12 @@ fn decide(runner: &Runner<'_>, report: &Report) -> Decision {
     }
     if steps.is_empty() && has(&["diverged", "copy-outdated", "start-would-remove-records"]) {
         let failed = topics_on(&runner.view, B, |_, own| own.is(mirror::MirroringState::Failed));
+        let is_gone = |partition: Partition, own: &PartitionView| {
+            own.is(mirror::MirroringState::Failed) && runner.view.get(A, partition).is_none()
+        };
+        if !topics_on(&runner.view, B, is_gone).is_empty() {
+            return Decision::Steps(vec![HistoryStep::Wait(DELETION_CONFIRMED_MS)]);
+        }
         let start = format!("kafka-mirrors --start --topics {failed} {GIVE_UP}");
         steps.extend((!failed.is_empty()).then(|| command(B, &start)));
     }

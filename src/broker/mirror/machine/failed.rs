@@ -210,8 +210,8 @@ fn probe(
     (state, effects)
 }
 
-/// Handles a response from the source: a probe's, or the first after new settings or a failed
-/// login. Other failures follow their own timer and ignore it.
+/// Handles a response from the source: a probe's, the first after new settings or a failed login,
+/// or one that lacks the topic. Other failures follow their own timer and ignore it.
 pub(super) fn on_source(
     context: Box<Context>,
     failure: PartitionFailure,
@@ -241,6 +241,13 @@ pub(super) fn on_source(
         (
             PartitionFailure::Unreachable { .. } | PartitionFailure::NotAuthenticated { .. },
             SourceEvent::Failed(error),
+        )
+        // The remedy of the earlier failure cannot work without the topic.
+        | (
+            PartitionFailure::Permanent,
+            SourceEvent::Failed(
+                error @ (SourceError::TopicDeleted | SourceError::TopicRecreated { .. }),
+            ),
         ) => {
             let attempt = context.row.attempt;
             on_source_error(context, attempt, &error, now, |context, _| {
@@ -267,6 +274,9 @@ pub(super) fn on_source(
 pub(super) fn retry(context: Box<Context>) -> TransitionOutcome {
     let is_outdated = context.row.is_outdated();
     if is_outdated && !context.may_discard {
+        if context.row.attempt == TOPIC_MISSING {
+            return as_outdated(context);
+        }
         return keep(PartitionMirror::Failed { context, failure: PartitionFailure::Permanent });
     }
     let (state, then) = match context.row.previous {
