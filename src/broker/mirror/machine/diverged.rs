@@ -8,7 +8,8 @@
 //!
 //! A compacted copy that is outdated agrees with the source, but has to be copied again. It
 //! fails straight from MIRRORING, and returns there with consent, which checks the source again.
-//! Consent to a truncation also covers the second copy, if the first check after it asks for one.
+//! Consent to a start or a truncation also covers the second copy, if the first check after it
+//! asks for one.
 
 use super::leading::write;
 use super::{Context, MirrorEffect, NextStep, PartitionMirror, TransitionOutcome, failed, keep};

@@ -318,12 +318,15 @@ fn truncation_step(plan: StartPlan, end: Offset, source_epoch: LeaderEpoch) -> P
 }
 
 fn finish(
-    context: Box<Context>,
+    mut context: Box<Context>,
     end: Offset,
     records: i64,
     starts_over: bool,
     source_epoch: LeaderEpoch,
 ) -> TransitionOutcome {
+    // Only the first fetch shows whether the copy is outdated. The start's consent covers that.
+    context.may_discard |= !context.row.has_diverged && !context.keeps_records();
+
     let needs_bump = epochs::needs_bump(context.lead.leader_epoch, source_epoch);
     let (state, then) = if needs_bump {
         (MirroringState::EpochFencing, NextStep::Fence { source_epoch })
