@@ -226,7 +226,8 @@ def test_stop_by_a_user_who_cannot_read_patterns_says_that_they_are_removed(user
     admin, operator = users
     admin.create("m", ["bootstrap.servers=127.0.0.1:1", "mirror.topics.include=a.*,b.*"])
     admin.run(f"{DENY} DescribeConfigs --cluster-mirror m")
-    for pattern, note in [("a.*", "lists these patterns, they are removed from it: a.*"),
-                          (".*", "All patterns are removed")]:
-        text = operator.run(f"mirrors --stop --mirror m --topics {pattern}", "No topic", note)
-        assert "go on discovering" not in text, text
+    stop = "mirrors --stop --mirror m --topics"
+    some = operator.run(f"{stop} a.*", "No topic", "these patterns, they are removed from it: a.*")
+    everything = operator.run(f"{stop} .*")
+    assert "All patterns are removed" in everything, everything
+    assert "go on discovering" not in some + everything

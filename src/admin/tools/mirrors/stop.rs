@@ -4,10 +4,12 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use anyhow::Result;
+use mirror::patterns::is_everything;
 use mirror::problem::Problem;
 use operations::admin::MirrorAdmin;
 use operations::note::Mode;
 use operations::notice::Notice;
+use operations::outcome::OperationError;
 use operations::request::TopicRequest;
 use operations::stop::drain::DrainProgress;
 use operations::stop::report::StopSummary;
@@ -37,7 +39,7 @@ pub(super) async fn run(
     let verbosity = arguments.verbosity();
     let timeout = if mode == StopMode::Briefly { WAIT_TIMEOUT } else { Duration::MAX };
     let options = waiting::with_verbosity("stopped", timeout, verbosity);
-    let stopped = match mode {
+    let mut stopped = match mode {
         StopMode::DryRun => Box::pin(stop::preview(admin, request)).await?,
         StopMode::Briefly | StopMode::UntilStopped => stop::run(admin, request, options).await?,
         StopMode::Drain { quiet_period, timeout } => {
@@ -55,6 +57,10 @@ pub(super) async fn run(
     }
     let note_mode = if mode == StopMode::DryRun { Mode::Preview } else { Mode::Real };
     let mut notes = Messages::of(wording::stop::notes(&stopped, note_mode));
+    if has_nothing_to_stop(request, &stopped) {
+        stopped.outcome.failures.clear();
+        notes.add([Notice::SelectionEmpty { mirror: request.mirror.to_owned() }]);
+    }
     if mode != StopMode::DryRun {
         Box::pin(add_warnings(admin, &stopped, mode, &mut notes)).await;
     }
@@ -95,6 +101,16 @@ pub(super) async fn run(
     };
     let printout = Printout::new(request.mirror, stopped.outcome);
     Ok(Printout { json, notes, output: format!("{}{below}", printout.output), ..printout })
+}
+
+/// Whether all topics were to be stopped, and the mirror has none. That is no failure, so that the
+/// stop can be repeated. Any other pattern without topics is probably misspelt.
+fn has_nothing_to_stop(request: &TopicRequest<'_>, stopped: &Stopped) -> bool {
+    let patterns = &request.topics.patterns;
+    matches!(stopped.outcome.failures.first(), Some(OperationError::NoTopics))
+        && !request.redirect_clients
+        && !patterns.is_empty()
+        && patterns.iter().all(|pattern| is_everything(pattern))
 }
 
 fn has_losses(report: &StopSummary) -> bool {
