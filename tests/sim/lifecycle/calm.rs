@@ -191,7 +191,9 @@ fn decide(runner: &Runner<'_>, report: &Report) -> Decision {
         for topic in named_topics(runner, report, &lost) {
             let start = format!("kafka-mirrors --start --topics {topic}");
             let is_at_source = topic.partitions().all(|one| runner.view.get(A, one).is_some());
-            let was_deleted = runner.ledger.deleted_topics.contains(&(A, topic));
+            // Without a deletion delay, a standby records no losses, and so has none to drop.
+            let was_deleted = runner.ledger.deleted_topics.contains(&(A, topic))
+                && has(&["topics-deleted", "topics-recreated", "source-lost-topics"]);
             let is_copy = topic
                 .partitions()
                 .any(|one| runner.view.get(B, one).is_some_and(PartitionView::is_copy));
@@ -281,7 +283,12 @@ async fn answer(runner: &mut Runner<'_>, line: &str) -> bool {
             step.command().is_some_and(|(_, line)| line.does(&["failback", "restore"]))
         };
         let Some(step) = advice(result).find(|step| !is_repetition(step)) else { break };
-        runner.take(&step, true).await;
+        let outcome = runner.take(&step, true).await;
+        // A drop is the alternative to a restore, and may leave nothing to restore.
+        let is_drop = step.command().is_some_and(|(_, advised)| advised.does(&["drop"]));
+        if is_drop && succeeded(&outcome) && line.starts_with("standby restore") {
+            return true;
+        }
     }
     // A failback leaves some differences to the operator, such as an ACL to remove.
     let mut answered = format!("{line} {ANSWERS} --differences standby");

@@ -9,7 +9,7 @@ use super::{Pairing, Promise, Rest, Violation, is_ready, pairings};
 use crate::lifecycle::command_line::CommandLine;
 use crate::lifecycle::ledger::{Event, Ledger};
 use crate::lifecycle::names::{Cluster, Group, Partition};
-use crate::lifecycle::observation::{Observation, Outcome, codes_in};
+use crate::lifecycle::observation::{CommandResult, Observation, Outcome, codes_in};
 use crate::lifecycle::steps::HistoryStep;
 
 /// The problems that say that the source has lost something.
@@ -53,6 +53,7 @@ impl Promise for TrueVerdict {
             && was_ready.contains(&cluster)
             && can_drain(cluster, command, event.before, ledger)
             && !result.has_succeeded()
+            && !meets_revived_member(cluster, result, ledger)
         {
             let may_ask = !command.has("--deletions") && has_deletions(cluster, event.before);
             if may_ask && result.asks_about_deletions() {
@@ -145,6 +146,13 @@ fn can_drain(
         && ledger.faults.is_healthy(cluster)
         && ledger.members.is_empty()
         && view.on(source).all(|(_, view)| view.log.stable_end == view.log.end)
+}
+
+/// A damaged disk can undo a member's leaving. The source then reports that member until its
+/// session expires, and a drain cannot distinguish it from a running application.
+fn meets_revived_member(cluster: Cluster, result: &CommandResult, ledger: &Ledger) -> bool {
+    let printed = format!("{}{}", result.messages, result.json);
+    ledger.damaged.contains(&cluster.source()) && printed.contains("groups with members")
 }
 
 /// Whether a copy has a topic, an offset or a setting that its source no longer has.

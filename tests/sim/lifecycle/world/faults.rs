@@ -144,6 +144,10 @@ async fn mend(venues: &mut Venues) {
         if venue.source_behaviour.clear().iter().any(|quirk| quirk.changes_versions()) {
             venue.simulation.to_source.close_connections();
         }
+        // Healing leaves out the link from a node to itself, which `slow-link` can name too.
+        for node in venue.simulation.nodes() {
+            venue.simulation.faults(node, node).clear();
+        }
         venue.simulation.heal().await;
     }
 }
