@@ -191,7 +191,9 @@ impl<'a> Run<'a> {
         let is_behind = after.is(Mirroring)
             && after.log.end < original.log.stable_end
             && !matches!(event.step, HistoryStep::Interrupt(..));
-        (waits && is_behind && !command.has("--unattended"))
+        // An excluded topic goes on running, but no pattern selects it.
+        let is_left_out = command.has(".*") && event.after.excludes_topic(cluster, partition);
+        (waits && is_behind && !is_left_out && !command.has("--unattended"))
             .then(|| "caught-up-while-behind".to_owned())
     }
 
