@@ -3,6 +3,7 @@
 //! be applied to them.
 
 pub(super) mod ends;
+pub(super) mod histories;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,10 +12,12 @@ use futures_util::future::join_all;
 use protocol::api::Request;
 use protocol::ids::{NodeId, Offset, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::locate_offsets_request::{LocatePartition, LocateTopic};
-use protocol::messages::locate_offsets_response::LocatedOffset;
+use protocol::messages::locate_offsets_response::{LocatedOffset, LocatedPartition};
 use protocol::messages::{LocateOffsetsRequest, LocateOffsetsResponse};
 use raft::{MetadataImage, TopicImage};
+use tokio::time::Instant;
 
+use self::histories::ReportedFetch;
 use super::context::{CALL_TIMEOUT, MirrorContext};
 use super::error::{Error, expect};
 use crate::host::leader_client;
@@ -27,6 +30,18 @@ pub(super) const START: i64 = 0;
 pub(super) struct CopyState {
     pub(super) is_mirroring: bool,
     pub(super) last_stable: Offset,
+    /// `None` if its leader does not report fetches, as during an upgrade.
+    fetch: Option<ReportedFetch>,
+}
+
+impl CopyState {
+    fn of(found: &LocatedPartition, queried_at: Instant) -> CopyState {
+        CopyState {
+            is_mirroring: found.is_mirroring,
+            last_stable: Offset(found.last_stable_offset),
+            fetch: ReportedFetch::of(found, queried_at),
+        }
+    }
 }
 
 /// The responses of the partitions' leaders.
@@ -109,6 +124,7 @@ async fn call_leaders(
         }
     }
 
+    let queried_at = Instant::now();
     let calls = leaders.into_iter().map(|(leader, topics)| {
         let topics = topics
             .into_iter()
@@ -146,9 +162,7 @@ async fn call_leaders(
                 located.with_lost_records.extend(found.has_lost_records.then_some(topic_id));
                 located.may_have_lost_records |= found.may_have_lost_records;
                 if found.error_code == 0 {
-                    let is_mirroring = found.is_mirroring;
-                    let last_stable = Offset(found.last_stable_offset);
-                    located.copies.insert(id, CopyState { is_mirroring, last_stable });
+                    located.copies.insert(id, CopyState::of(&found, queried_at));
                 } else if found.log_start_offset >= 0 {
                     located.halted_starts.insert(id, Offset(found.log_start_offset));
                 }

@@ -11,6 +11,7 @@
 //!
 //! The state of each partition belongs to the pure engine in `src/broker/mirror/fetching.rs`.
 //! `effects` carries out its decisions, such as the comparison in `history_check`.
+//! `confirmations` records that a response has found a log still in agreement with the source's.
 //!
 //! The steps come first in this file, and then the actor that runs them. It never blocks: where
 //! the loop has to wait, [`Stage`] says for what, and a message continues it.
@@ -23,6 +24,7 @@
 //! or to its mirror if a leader has to be found.
 
 mod appends;
+mod confirmations;
 mod contact;
 mod effects;
 mod failures;
@@ -56,6 +58,7 @@ use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicIdPartition}
 use protocol::messages::fetch_response::PartitionData;
 use ractor::{ActorRef, DerivedActorRef, RpcReplyPort};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::shared::MirrorShared;
 use super::shared_budget::SharedBudget;
@@ -177,13 +180,14 @@ impl MirrorFetcherState {
         let is_withheld = response.body.is_withheld();
         self.continue_session(&response);
         for (id, data) in self.take_partitions(&mut response) {
-            self.hand_over_partition(id, self.ticket, data);
+            self.hand_over_partition(id, self.ticket, self.link.requested_at, data);
         }
 
         self.adapt_connections(&response);
         let is_throttled = response.body.throttle_time_ms > 0;
         stalls::check_for_stall(self, is_throttled);
         if !is_withheld {
+            confirmations::confirm_idle_partitions(self);
             self.report_contacts();
         }
 
@@ -192,7 +196,13 @@ impl MirrorFetcherState {
     }
 
     /// Gives the engine one partition's share of a response, from any connection.
-    fn hand_over_partition(&mut self, id: TopicIdPartition, ticket: Ticket, data: PartitionData) {
+    fn hand_over_partition(
+        &mut self,
+        id: TopicIdPartition,
+        ticket: Ticket,
+        requested_at: Instant,
+        data: PartitionData,
+    ) {
         if !self.engine.awaits(id, ticket) {
             return;
         }
@@ -200,6 +210,7 @@ impl MirrorFetcherState {
         let outcome = if failures::has_failed(&data) {
             Some(self.on_partition_failed(id, &data))
         } else {
+            confirmations::confirm(self, id, requested_at);
             self.accept_records(id, data)
         };
         if let Some(outcome) = outcome {
@@ -550,6 +561,10 @@ struct Link {
     last_response: SharedMoment,
     /// When the last request was sent.
     sent_at: TimestampMs,
+    /// The same moment, on the clock that dates connections.
+    requested_at: Instant,
+    /// When the request was sent that has last confirmed the idle partitions.
+    idle_confirmed_at: Option<Instant>,
 }
 
 impl Link {
@@ -565,6 +580,8 @@ impl Link {
             lost_request: None,
             last_response: SharedMoment::default(),
             sent_at: TimestampMs::NONE,
+            requested_at: Instant::now(),
+            idle_confirmed_at: None,
         }
     }
 }

@@ -26,6 +26,7 @@ use super::callers::ActorHandles;
 use super::follower_ranges::FollowerRanges;
 use super::isr_change::IsrUnchanged;
 use super::mirror::MirrorInput;
+use super::mirror::confirmation::Confirmation;
 use super::mirror::copy_limit::CopyLimit;
 use super::mirror::holes::{self, Holes};
 use super::mirror::older_records::OlderRecords;
@@ -87,6 +88,8 @@ pub struct PartitionShared {
     pub(crate) older_records: OlderRecords,
     /// How far it may be copied, if it belongs to `mirror.offset.topics`.
     pub(crate) copy_limit: CopyLimit,
+    /// When the mirror's source was last known to continue its log.
+    pub(crate) confirmation: Confirmation,
     /// The holes that it has copied from a compacted source.
     pub(crate) holes: Arc<Holes>,
     /// Locked while a follower copies its compacted log again.
@@ -118,6 +121,7 @@ impl PartitionShared {
             delays_deletion: AtomicBool::new(false),
             older_records: OlderRecords::default(),
             copy_limit: CopyLimit::default(),
+            confirmation: Confirmation::default(),
             holes: Arc::default(),
             alignment: tokio::sync::Mutex::default(),
             published: PublishedReport::default(),

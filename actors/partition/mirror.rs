@@ -10,6 +10,7 @@
 //! | It appends the source's batches, in MIRRORING. | `mirror/append.rs` |
 //! | It aborts open transactions and appends MIRROR_PID_RESET, in STOPPING. | `mirror/stop.rs` |
 
+pub(crate) mod confirmation;
 pub(crate) mod copy_limit;
 pub(crate) mod holes;
 pub(super) mod log_start;

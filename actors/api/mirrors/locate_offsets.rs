@@ -16,6 +16,7 @@ use storage::{ReadView, ServingRole};
 use super::copies;
 use super::describe::leader_report;
 use crate::request::broker::Broker;
+use crate::runtime::clock::millis;
 
 /// Handles a LocateOffsets request. Partitions that are not led here, or not known to be copies of
 /// the source, have an error: there, the source's offsets mean nothing.
@@ -74,12 +75,16 @@ async fn locate_in_partition(
     if is_mirroring {
         partition.shared().copy_limit.raise(Offset(requested.copy_limit));
     }
+    let fetch = partition.shared().confirmation.get();
     Some(LocatedPartition {
         partition: requested.partition,
         error_code: 0,
         is_mirroring,
         last_stable_offset: report.last_stable_offset.0,
         offsets: requested.offsets.iter().map(|offset| locate(&view, *offset)).collect(),
+        confirmation_age_ms: fetch.map_or(i64::MAX, |fetch| millis(fetch.sent_at.elapsed())),
+        source_leader_id: fetch.map_or(-1, |fetch| fetch.broker),
+        source_leader_epoch: fetch.map_or(-1, |fetch| fetch.source_epoch.0),
         ..LocatedPartition::default()
     })
 }

@@ -8,6 +8,7 @@ use protocol::ids::{Offset, PartitionIndex, TopicIdPartition};
 use protocol::messages::locate_offsets_request::LocatePartition;
 use raft::TopicImage;
 
+use super::histories::SourceHistories;
 use super::{Located, START, call_leaders, locate_offsets, partition_ids};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::source;
@@ -23,6 +24,19 @@ impl Located {
         partition_ids(topic)
             .iter()
             .all(|id| self.copies.get(id).is_some_and(|copy| copy.is_mirroring))
+    }
+
+    /// Whether a partition is MIRRORING, and has records that may not belong to these `histories`.
+    /// [`END`] must have been located in it.
+    pub(in crate::mirrors) fn is_unconfirmed(
+        &self,
+        id: TopicIdPartition,
+        histories: &SourceHistories,
+    ) -> bool {
+        let copy = self.copies.get(&id).filter(|copy| copy.is_mirroring);
+        let fetch = copy.and_then(|copy| copy.fetch);
+        self.end(id) > Some(Offset::ZERO)
+            && fetch.is_some_and(|fetch| !histories.is_confirmed_by(id, fetch))
     }
 
     /// The high watermark of a copy, in the result of [`log_bounds`].

@@ -42,6 +42,7 @@ impl MirrorFetcherState {
         let previous = std::mem::replace(&mut self.ticket, self.engine.next_ticket());
         self.requests += 1;
         self.link.sent_at = self.host.clock.now();
+        self.link.requested_at = Instant::now();
         let request = self.next_request(limits);
         if !self.link.was_interrupted {
             self.link.lost_request =

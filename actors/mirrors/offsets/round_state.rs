@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 use protocol::ids::{TimestampMs, TopicIdPartition};
 use tokio::time::Instant;
 
-use crate::mirrors::offsets::groups::GroupOffsets;
+use crate::mirrors::locate::histories::SourceHistories;
+use crate::mirrors::offsets::groups::{GroupOffsets, SourceGroups};
 
 /// The rounds that a mirror's coordinator remembers.
 #[derive(Debug, Default)]
@@ -55,6 +56,8 @@ pub(in crate::mirrors) struct OffsetRound {
     /// The ends of the partitions of `mirror.offset.topics`.
     pub offset_topic_ends: Watermarks,
     pub watermarks: Watermarks,
+    /// The histories in which the offsets and the watermarks are positions.
+    pub histories: SourceHistories,
     pub pauses: ComparedPauses,
     /// The number of the last truncation of each partition here, before the offsets were read.
     pub truncations: BTreeMap<TopicIdPartition, i32>,
@@ -73,16 +76,17 @@ impl OffsetRound {
         if self.is_repeat { took + self.query_time.min(took) } else { took }
     }
 
-    /// Lowers each offset that is above its `newer` value. A group that was reset at the source
-    /// must not get its old offset here.
-    pub fn lower_to(&mut self, newer: &GroupOffsets) {
+    /// Lowers each offset that is above its `newer` value, and removes those that the source no
+    /// longer has. A group that was reset or lost there must not get its old offset here.
+    pub fn lower_to(&mut self, newer: &SourceGroups) {
         for (group, offsets) in Arc::make_mut(&mut self.offsets) {
-            for (id, pending) in offsets {
-                let latest = newer.get(group).and_then(|offsets| offsets.get(id));
+            offsets.retain(|id, pending| {
+                let latest = newer.offsets.get(group).and_then(|offsets| offsets.get(id));
                 if let Some(latest) = latest.filter(|latest| latest.offset < pending.offset) {
                     pending.clone_from(latest);
                 }
-            }
+                latest.is_some() || !newer.errors.is_empty()
+            });
         }
     }
 }
@@ -100,6 +104,7 @@ mod tests {
                 is_complete: true,
                 offset_topic_ends: Watermarks::default(),
                 watermarks: Watermarks::default(),
+                histories: SourceHistories::now(),
                 pauses: ComparedPauses::default(),
                 truncations: BTreeMap::new(),
                 repeatable_until: Instant::now(),

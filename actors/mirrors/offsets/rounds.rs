@@ -6,6 +6,9 @@
 //! of offsets reads a new round. One older round stays pending until it is released, because a
 //! mirror that lags would never reach the newest watermarks.
 //!
+//! Offsets and watermarks are positions in the source's present history. A log here reaches its
+//! watermark only once it is known to belong to that history, see `locate/histories.rs`.
+//!
 //! If no offset has changed since the last round was released, the records before them are here
 //! already. That round is then repeated, without a query about the source's partitions.
 //!
@@ -30,6 +33,7 @@ use super::round_state::{ComparedPauses, OffsetRound};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::Error;
 use crate::mirrors::locate::ends::query_ends;
+use crate::mirrors::locate::histories::SourceHistories;
 use crate::mirrors::locate::{self, Located};
 use crate::mirrors::offsets::groups::{GroupOffsets, SourceGroups, SourceOffset};
 use crate::mirrors::offsets::stored::{Committed, StoredOffsets};
@@ -181,7 +185,7 @@ async fn advance(
 ) -> Result<Release, Error> {
     let pending = &context.shared.syncs.rounds.pending;
     if let Some(round) = pending.lock().as_mut() {
-        round.lower_to(&groups.offsets);
+        round.lower_to(groups);
     }
     let last_released = &context.shared.syncs.rounds.released;
     let last =
@@ -190,18 +194,22 @@ async fn advance(
         OffsetRound::read(context, image_before_read, config, groups, began_at, last).await?;
     let ComparedPauses { intact, complete } = newest.pauses.clone();
     let CopyStatus { copies, mut holdup } =
-        await_copies(context, &newest.watermarks, &complete, purpose).await;
+        await_copies(context, &newest.watermarks, Some(&newest.histories), &complete, purpose)
+            .await;
     let image = context.host.image();
-    let progress = |partition: &PartitionName| {
-        copies.progress(&image, context.mirror(), &complete, partition)
+    let progress = |round: &OffsetRound, partition: &PartitionName| {
+        copies.progress(&image, context.mirror(), Some(&round.histories), &complete, partition)
     };
+    let holdup_of =
+        |round: &OffsetRound| round.watermarks.holdup(|_| true, |name| progress(round, name));
     let mut in_transaction = Watermarks::default();
     let (round, pending_since) = {
         let mut pending = pending.lock();
-        // The pending round is discarded if either cluster has lost records since it was read.
+        // The pending round is discarded if either cluster may have lost records since its read.
+        pending.take_if(|round| round.histories.has_election_before(&newest.histories));
         pending.take_if(|round| !round.watermarks.update(&newest.watermarks));
         pending.take_if(|round| round.was_truncated(&image));
-        let older = pending.take_if(|round| round.watermarks.holdup(|_| true, progress).is_none());
+        let older = pending.take_if(|round| holdup_of(round).is_none());
         let is_released = holdup.is_none() && !newest.was_truncated(&image);
         let released = match purpose {
             // Other topics may still be behind, so their round stays pending.
@@ -215,9 +223,9 @@ async fn advance(
             }
             OffsetSyncReason::Periodic | OffsetSyncReason::Start => {
                 // The oldest round shows best what is stuck.
-                let oldest = pending.get_or_insert(newest);
-                holdup = oldest.watermarks.holdup(|_| true, progress).or(holdup);
-                in_transaction = oldest.watermarks.in_transaction(progress);
+                let oldest = &*pending.get_or_insert(newest);
+                holdup = holdup_of(oldest).or(holdup);
+                in_transaction = oldest.watermarks.in_transaction(|name| progress(oldest, name));
                 None
             }
         };
@@ -227,7 +235,7 @@ async fn advance(
         locate::ends::raise_copy_limits(context, &round.offset_topic_ends).await;
         if holdup.is_none() && !matches!(purpose, OffsetSyncReason::Periodic) {
             let ends = &round.offset_topic_ends;
-            holdup = await_copies(context, ends, &complete, purpose).await.holdup;
+            holdup = await_copies(context, ends, None, &complete, purpose).await.holdup;
         }
     }
     Ok(Release {
@@ -248,10 +256,12 @@ struct CopyStatus {
 }
 
 /// Queries how far the mirror's partitions are copied. If an operator has requested the copy of
-/// offsets, waits up to [`RELEASE_WAIT_MAX`] for the partitions to reach their watermarks.
+/// offsets, waits up to [`RELEASE_WAIT_MAX`] for the partitions to reach their watermarks. No
+/// `histories` are needed if nothing is committed as a result.
 async fn await_copies(
     context: &MirrorContext,
     watermarks: &Watermarks,
+    histories: Option<&SourceHistories>,
     complete_pauses: &BTreeSet<TopicIdPartition>,
     purpose: &OffsetSyncReason,
 ) -> CopyStatus {
@@ -261,7 +271,7 @@ async fn await_copies(
         let image = context.host.image();
         let holdup = watermarks.holdup(
             |topic| purpose.covers(topic),
-            |partition| copies.progress(&image, context.mirror(), complete_pauses, partition),
+            |name| copies.progress(&image, context.mirror(), histories, complete_pauses, name),
         );
         let is_periodic = matches!(purpose, OffsetSyncReason::Periodic);
         if holdup.is_none() || is_periodic || Instant::now() >= deadline {
@@ -317,6 +327,7 @@ impl OffsetRound {
             is_output(name.as_str()) || with_output.iter().any(|topic| topic.name == *name)
         })?;
         let mut watermarks = query_ends(context, &scan, &with_output).await;
+        let histories = SourceHistories::of(context, &scan, &watermarks);
         let absent = absent_partitions(&scan.listing(), &image, context.mirror(), is_output);
         watermarks.0.extend(absent.into_iter().map(|partition| (partition, Watermark::Unknown)));
         let pauses = Box::pin(paused::compare(context, &scan, pauses, &watermarks)).await;
@@ -334,6 +345,7 @@ impl OffsetRound {
             is_complete,
             offset_topic_ends,
             watermarks,
+            histories,
             pauses,
             truncations: partitions.collect(),
             repeatable_until: Instant::now() + (REPEAT_PER_PARTITION * count).min(REPEAT_MAX),
@@ -413,6 +425,7 @@ impl Located {
         &self,
         image: &MetadataImage,
         mirror: &str,
+        histories: Option<&SourceHistories>,
         complete_pauses: &BTreeSet<TopicIdPartition>,
         (topic, partition): &PartitionName,
     ) -> CopyProgress {
@@ -424,7 +437,9 @@ impl Located {
             return CopyProgress::Absent;
         }
         let id = TopicIdPartition { topic_id: topic.id, partition: *partition };
+        let is_unconfirmed = histories.is_some_and(|histories| self.is_unconfirmed(id, histories));
         match (self.copies.get(&id), self.offsets.get(&(id, locate::ends::END))) {
+            _ if is_unconfirmed => CopyProgress::Unconfirmed,
             (Some(copy), Some(end)) if copy.is_mirroring => CopyProgress::Mirroring {
                 last_stable: copy.last_stable,
                 high_watermark: Offset(end.offset),

@@ -44,6 +44,9 @@ pub enum CopyProgress {
     Halted,
     /// The partition is paused, but has all that the source has, and no open transaction.
     Complete,
+    /// No fetch has shown yet that the log belongs to the same history as the watermark. The
+    /// source may have lost records, and given their offsets to others.
+    Unconfirmed,
     Mirroring {
         last_stable: Offset,
         high_watermark: Offset,
@@ -155,6 +158,7 @@ fn why_not_reached(mark: Watermark, progress: CopyProgress) -> Option<Problem> {
         (_, CopyProgress::NoCopy | CopyProgress::Halted) => Some(Problem::AwaitedNotMirroring),
         (Watermark::Unknown, _) => Some(Problem::AwaitedEndUnknown),
         (Watermark::At(_), CopyProgress::Complete) => None,
+        (Watermark::At(_), CopyProgress::Unconfirmed) => Some(Problem::AwaitedBehind),
         (Watermark::At(end), CopyProgress::Mirroring { last_stable, high_watermark }) => {
             if last_stable >= end {
                 None
@@ -199,6 +203,7 @@ mod tests {
         assert_eq!(holdup(AT_NINE, CopyProgress::Complete), None);
         for (mark, progress, expected) in [
             (AT_NINE, mirroring(8, 8), "invoices-2, whose copy has not caught up"),
+            (AT_NINE, CopyProgress::Unconfirmed, "whose copy has not caught up"),
             (AT_NINE, mirroring(8, 9), "open transaction"),
             (AT_NINE, CopyProgress::Halted, "not MIRRORING"),
             (AT_NINE, CopyProgress::NoCopy, "not MIRRORING"),

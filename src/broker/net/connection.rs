@@ -103,6 +103,7 @@ struct Inner {
     in_flight_max: u32,
     hang_timeout: Duration,
     correlation: AtomicI32,
+    opened_at: tokio::time::Instant,
     /// When to replace a link, because its session is about to end.
     expires: OnceLock<tokio::time::Instant>,
 }
@@ -233,6 +234,7 @@ impl Connection {
                 client_id: options.client_id.clone(),
                 hang_timeout: options.hang_timeout,
                 correlation: AtomicI32::new(1),
+                opened_at: Instant::now().real(),
                 expires: OnceLock::new(),
             }),
             is_leader_only: false,
@@ -290,6 +292,11 @@ impl Connection {
     /// The peer's address as it was given.
     pub fn peer(&self) -> &str {
         &self.inner.link.peer
+    }
+
+    /// A moment at which the connection was already established.
+    pub fn opened_at(&self) -> tokio::time::Instant {
+        self.inner.opened_at
     }
 
     /// True once the connection can no longer be used.

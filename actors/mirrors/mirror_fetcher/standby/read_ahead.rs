@@ -23,7 +23,7 @@ use protocol::messages::fetch_response::PartitionData;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use self::reader::{AheadReader, is_same_write};
+use self::reader::{AheadReader, FetchedBatch, is_same_write};
 use super::FetcherStandbyMsg;
 use crate::mirrors::mirror_fetcher::MirrorFetcherMsg;
 use crate::mirrors::mirror_fetcher::offset_topics::copy_limit;
@@ -92,8 +92,8 @@ pub(super) struct ReadAhead {
     /// How many batches it has fetched.
     batches: usize,
     forwarded: mpsc::Sender<BatchHeader>,
-    /// Responses with one batch each. The channel closes when the reader ends.
-    fetched: mpsc::Receiver<PartitionData>,
+    /// The channel closes when the reader ends.
+    fetched: mpsc::Receiver<FetchedBatch>,
     _task: AbortOnDrop,
 }
 
@@ -198,8 +198,8 @@ pub(super) fn continue_read_aheads(fetcher: &mut MirrorFetcherState) {
         let is_appending = fetcher.outstanding.contains_key(&id);
         let ahead = fetcher.standby.read_aheads.get_mut(&id).filter(|_| !is_appending);
         match ahead.map(|ahead| ahead.fetched.try_recv().inspect(|_| ahead.batches += 1)) {
-            Some(Ok(data)) if continues_position(fetcher, id, &data) => {
-                fetcher.hand_over_partition(id, ticket, data);
+            Some(Ok(batch)) if continues_position(fetcher, id, &batch.data) => {
+                fetcher.hand_over_partition(id, ticket, batch.requested_at, batch.data);
                 fetcher.report_contacts();
             }
             None | Some(Err(mpsc::error::TryRecvError::Empty)) => {}

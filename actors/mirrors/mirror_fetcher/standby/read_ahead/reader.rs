@@ -18,6 +18,7 @@ use protocol::messages::fetch_response::PartitionData;
 use protocol::messages::{FetchRequest, FetchResponse};
 use tokio::sync::mpsc;
 use tokio::task::coop::unconstrained;
+use tokio::time::Instant;
 
 use crate::partition::mirror::services::SourcePartition;
 
@@ -27,6 +28,13 @@ const WAIT_MS: u16 = 1_000;
 /// The producer stands still meanwhile, so a source that takes no more connections must not delay
 /// the return to the session.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A response that has only one batch.
+#[derive(Debug)]
+pub(super) struct FetchedBatch {
+    pub(super) requested_at: Instant,
+    pub(super) data: PartitionData,
+}
 
 pub(super) struct AheadReader {
     pub(super) client: Client,
@@ -45,7 +53,7 @@ impl AheadReader {
         self,
         last_copied: BatchHeader,
         mut forwarded: mpsc::Receiver<BatchHeader>,
-        deliver: impl Fn(PartitionData) -> Option<()>,
+        deliver: impl Fn(FetchedBatch) -> Option<()>,
     ) -> Option<()> {
         let connection = self.link.connection(CONNECT_TIMEOUT).await.ok()?;
         let wait = Duration::from_millis(WAIT_MS.into());
@@ -85,14 +93,16 @@ impl AheadReader {
         &self,
         connection: &Connection,
         offset: Offset,
-    ) -> Option<(BatchHeader, PartitionData)> {
+    ) -> Option<(BatchHeader, FetchedBatch)> {
+        let requested_at = Instant::now();
         let request = self.request(offset).into();
         let response = connection.call_bulk_as(&self.client_id, &request, self.timeout).await;
         let mut response = FetchResponse::try_from(response.ok()?).ok()?;
         let mut data = response.responses.pop()?.partitions.pop()?;
         let first = batch::split(data.records.take()?).next()?.ok()?;
         data.records = Some(first.bytes);
-        (data.error_code == 0 && response.throttle_time_ms <= 0).then_some((first.header, data))
+        let is_served = data.error_code == 0 && response.throttle_time_ms <= 0;
+        is_served.then_some((first.header, FetchedBatch { requested_at, data }))
     }
 
     /// A broker returns the first batch whatever the size limit is.
