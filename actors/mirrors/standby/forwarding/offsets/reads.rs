@@ -6,7 +6,7 @@ use std::time::Duration;
 use coordinator::standby::offset_call::{
     GroupPosition, LocalPositions, OffsetFailure, OffsetReport, OffsetResult, Positions,
 };
-use mirror::watermarks::Watermark;
+use mirror::watermarks::{Watermark, Watermarks};
 use net::Connection;
 use protocol::api::{ApiKey, Request};
 use protocol::commit_metadata::may_count_offsets;
@@ -25,7 +25,10 @@ use crate::host::{Host, leader_offsets};
 use crate::limits::log_limit::Shortened;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::guard;
-use crate::mirrors::locate::ends::query_ends;
+use crate::mirrors::locate::ends::{END, query_ends};
+use crate::mirrors::locate::histories::SourceHistories;
+use crate::mirrors::locate::locate_offsets;
+use crate::mirrors::source::scan::MetadataScan;
 use crate::mirrors::source::{self, check_cluster};
 
 /// How long a read waits for the logs here to reach its offsets. After that, its client retries.
@@ -67,6 +70,7 @@ impl SourceGroup<'_> {
             }
         }
 
+        Box::pin(self.remove_other_histories(&mut found, local)).await;
         found.extend(overriding);
         for id in Box::pin(self.await_logs(&found)).await {
             found.remove(&id);
@@ -159,6 +163,34 @@ impl SourceGroup<'_> {
         OffsetFetchRequest { require_stable, ..request }.into()
     }
 
+    /// Keeps a consumer from moving forward past records that the source has replaced. The
+    /// consumer waits until the logs are compared, and keeps its offset here if they differ.
+    async fn remove_other_histories(&self, positions: &mut Positions, local: &LocalPositions) {
+        let is_ahead =
+            |id: &&TopicIdPartition| positions[*id].offset > local[*id].position.offset.max(0);
+        let ahead: BTreeSet<_> = positions.keys().filter(is_ahead).copied().collect();
+        if ahead.is_empty() {
+            return;
+        }
+
+        let histories = match query_source(&self.context, self.image, &ahead).await {
+            Some((scan, ends)) => SourceHistories::of(&self.context, &scan, &ends),
+            None => SourceHistories::now(),
+        };
+        let wanted = ahead.iter().map(|id| (*id, vec![END])).collect();
+        let logs = locate_offsets(&self.context, wanted).await;
+        for id in ahead {
+            let is_copy = logs.copies.contains_key(&id);
+            if !is_copy && logs.with_lost_records.contains(&id.topic_id) {
+                positions.insert(id, local[&id].position.clone());
+            } else if logs.is_unconfirmed(id, &histories)
+                || (!is_copy && logs.may_have_lost_records)
+            {
+                positions.remove(&id);
+            }
+        }
+    }
+
     /// Returns the partitions whose logs here have reached neither their position nor the source's
     /// end. A consumer would find such a position out of range, and reset it.
     async fn await_logs(&self, positions: &Positions) -> BTreeSet<TopicIdPartition> {
@@ -240,18 +272,28 @@ pub(super) async fn source_ends(
     image: &MetadataImage,
     ids: &BTreeSet<TopicIdPartition>,
 ) -> BTreeMap<TopicIdPartition, i64> {
-    let topics: BTreeSet<_> = ids.iter().map(|id| id.topic_id).collect();
-    let topics: Vec<&TopicImage> =
-        topics.into_iter().filter_map(|id| Some(&**image.topics.by_id(id)?)).collect();
-    let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
-    let scan = source::scan(&context.client, Some(&names), TIMEOUT).await.ok().filter(|scan| {
-        check_cluster(&context.host, context.mirror(), scan.cluster_id.as_deref()).is_ok()
-    });
-    let Some(scan) = scan else { return BTreeMap::new() };
-    let ends = query_ends(context, &scan.with_local_ids(image), &topics).await;
+    let Some((_, ends)) = query_source(context, image, ids).await else { return BTreeMap::new() };
     let known = ends.0.into_iter().filter_map(|((name, partition), end)| {
         let Watermark::At(end) = end else { return None };
         Some((TopicIdPartition { topic_id: image.topics.id_of(&name)?, partition }, end.0))
     });
     known.collect()
+}
+
+/// The leaders and the ends of these partitions' topics, unless the source is another cluster.
+async fn query_source(
+    context: &MirrorContext,
+    image: &MetadataImage,
+    ids: &BTreeSet<TopicIdPartition>,
+) -> Option<(MetadataScan, Watermarks)> {
+    let topics: BTreeSet<_> = ids.iter().map(|id| id.topic_id).collect();
+    let topics: Vec<&TopicImage> =
+        topics.into_iter().filter_map(|id| Some(&**image.topics.by_id(id)?)).collect();
+    let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
+    let scan = source::scan(&context.client, Some(&names), TIMEOUT).await.ok()?;
+    check_cluster(&context.host, context.mirror(), scan.cluster_id.as_deref()).ok()?;
+
+    let scan = scan.with_local_ids(image);
+    let ends = query_ends(context, &scan, &topics).await;
+    Some((scan, ends))
 }
