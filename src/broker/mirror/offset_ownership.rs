@@ -238,14 +238,15 @@ pub enum Applicant {
 }
 
 /// Rules on a join, given the ruling on a commit in each partition that the consumer subscribes
-/// to. Only a consumer that could commit nowhere is kept out.
+/// to. Only a consumer that could commit nowhere is kept out, and one that was refused before. It
+/// could commit once the source has lost its group or its topic, which is just when the real group
+/// needs its offsets here.
 #[must_use]
 pub fn rule_on_join(applicant: Applicant, commits: &[Ruling]) -> Ruling {
-    if commits.is_empty() || commits.contains(&Ruling::Accept) {
-        return Ruling::Accept;
-    }
+    let may_commit = commits.is_empty() || commits.contains(&Ruling::Accept);
     match applicant {
         Applicant::Refused => Ruling::Refuse,
+        Applicant::New | Applicant::Patient if may_commit => Ruling::Accept,
         Applicant::New if !commits.contains(&Ruling::Retry) => Ruling::Refuse,
         Applicant::New | Applicant::Patient => Ruling::Retry,
     }

@@ -44,7 +44,7 @@ fn only_the_error_of_a_failover_is_retriable() {
 }
 
 #[test]
-fn only_a_consumer_that_can_commit_nowhere_is_kept_out() {
+fn consumer_is_kept_out_if_it_can_commit_nowhere_or_was_refused() {
     use Ruling::{Accept, Refuse, Retry};
     let subscriptions: [&[Ruling]; 5] =
         [&[], &[Refuse, Accept], &[Refuse], &[Refuse, Retry], &[Retry]];
@@ -52,7 +52,7 @@ fn only_a_consumer_that_can_commit_nowhere_is_kept_out() {
     for (applicant, rulings) in [
         (Applicant::New, [Accept, Accept, Refuse, Retry, Retry]),
         (Applicant::Patient, [Accept, Accept, Retry, Retry, Retry]),
-        (Applicant::Refused, [Accept, Accept, Refuse, Refuse, Refuse]),
+        (Applicant::Refused, [Refuse; 5]),
     ] {
         assert_eq!(subscriptions.map(|commits| rule_on_join(applicant, commits)), rulings);
     }
