@@ -3,6 +3,7 @@
 //! commit, and offsets wait for nothing but records and open transactions.
 
 mod outputs;
+mod trials;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +11,7 @@ use mirror::MirroringState::{Mirroring, Paused, Stopping, Unknown};
 use protocol::error_code::ErrorCode;
 
 use self::outputs::Outputs;
+use self::trials::Trials;
 use super::{Pairing, Promise, Rest, Violation, is_ready, pairings};
 use crate::lifecycle::ledger::{Event, Ledger};
 use crate::lifecycle::names::{Cluster, Group, Partition};
@@ -32,6 +34,7 @@ pub struct Positions {
     /// Whether a failback has begun, and has been neither completed nor cancelled.
     is_failing_back: bool,
     outputs: Outputs,
+    trials: Trials,
 }
 
 struct Claim {
@@ -57,6 +60,7 @@ impl Promise for Positions {
     fn after_step(&mut self, event: &Event<'_>, ledger: &Ledger) -> Vec<Violation> {
         self.release_claims(event);
         self.excuse_own_loss(event, ledger);
+        self.trials.update(event);
         let mut violations = Vec::new();
         if let Some((cluster, consumption)) = event.consumption() {
             self.note(event, cluster, consumption);
@@ -103,7 +107,9 @@ impl Promise for Positions {
 impl Positions {
     fn note(&mut self, event: &Event<'_>, cluster: Cluster, consumption: &Consumption) {
         let Consumption { group, partition, offset, answer, .. } = *consumption;
-        self.finished.entry(group).or_default().extend(&consumption.finished);
+        if !self.trials.has_taken(event.step) {
+            self.finished.entry(group).or_default().extend(&consumption.finished);
+        }
         let keeper = event.keeper_of(cluster, consumption);
         if answer != ErrorCode::None {
             // A commit that has timed out may still take effect.

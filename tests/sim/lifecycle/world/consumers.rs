@@ -35,15 +35,13 @@ struct Member {
     id: String,
     epoch: i32,
     owned: Vec<TopicPartitions>,
-    /// Whether a join has failed visibly, instead of waiting.
-    was_refused: bool,
 }
 
 struct Trial {
     member: Member,
     partition: Partition,
-    /// Where it has read to, once it has had the partition.
-    position: Option<GroupCommit>,
+    /// What it has read but not committed, and its position after that.
+    uncommitted: Option<(Vec<RecordId>, GroupCommit)>,
 }
 
 impl Consumers {
@@ -81,8 +79,6 @@ impl Consumers {
 
     pub async fn poll_trial(&mut self, venue: &Venue, partition: Partition) -> Outcome {
         let view = observe::cluster(venue).await;
-        let writes = view.mirror.as_ref().and_then(|settings| settings.get("mirror.writes"));
-        let forwards = writes.is_some_and(|writes| writes == "forward");
         let Some(view) = view.partitions.get(&partition) else { return missing_topic() };
         // Without the source's offset, nothing tells a trial from a group that runs here.
         if self.trial.is_none() && !(view.is_copy() && view.offsets.contains_key(&Group::Billing))
@@ -90,7 +86,7 @@ impl Consumers {
             return Outcome::Refused("a trial begins with a copied offset".to_owned());
         }
         let member = self.new_member();
-        let trial = self.trial.get_or_insert(Trial { member, partition, position: None });
+        let trial = self.trial.get_or_insert(Trial { member, partition, uncommitted: None });
         if trial.partition != partition {
             return Outcome::Refused("the trial reads another partition".to_owned());
         }
@@ -100,18 +96,17 @@ impl Consumers {
             if let Err(why) = trial.member.acquire(venue, partition).await {
                 return Outcome::Refused(why);
             }
-            let (finished, read_to) = read(view, Group::Billing, usize::MAX);
-            let is_first = trial.position.is_none();
-            let position = *trial.position.get_or_insert(read_to);
+            let (finished, position) =
+                trial.uncommitted.take().unwrap_or_else(|| read(view, Group::Billing, usize::MAX));
             let member = Some(&trial.member);
             let answer = commit(venue, Group::Billing, partition, position, member).await;
-            // One that was never refused is the group itself, which has moved or is forwarded.
-            let may_hold = answer == ErrorCode::None || (forwards && answer.is_retriable());
-            let is_real = is_first && !trial.member.was_refused && may_hold;
+            if answer != ErrorCode::None {
+                trial.uncommitted = Some((finished.clone(), position));
+            }
             outcome = Outcome::Consumed(Consumption {
                 group: Group::Billing,
                 partition,
-                finished: if is_real { finished } else { Vec::new() },
+                finished,
                 was_assigned: false,
                 offset: position.offset,
                 answer,
@@ -134,7 +129,7 @@ impl Consumers {
     fn new_member(&mut self) -> Member {
         self.joins += 1;
         let id = format!("member-{}", self.joins);
-        Member { id, epoch: 0, owned: Vec::new(), was_refused: false }
+        Member { id, epoch: 0, owned: Vec::new() }
     }
 }
 
@@ -229,10 +224,7 @@ impl Member {
                     self.epoch = 0;
                     self.owned.clear();
                 }
-                Err(error) => {
-                    self.was_refused |= error.code() == Some(ErrorCode::GroupAuthorizationFailed);
-                    return Err(error.to_string());
-                }
+                Err(error) => return Err(error.to_string()),
             }
         }
         Err("the member has not got the partition".to_owned())
