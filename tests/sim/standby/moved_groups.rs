@@ -6,6 +6,7 @@ use mirror::problem::Problem;
 use protocol::ids::{NodeId, TopicPartition};
 use tokio::time::{sleep, timeout};
 
+use crate::harness::faults::nemesis;
 use crate::harness::mirroring::clients::{Consumer, GROUP, Producer};
 use crate::harness::mirroring::connection::Connection;
 use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start};
@@ -234,5 +235,22 @@ fn group_reads_the_records_that_replace_those_which_the_source_has_lost() {
         assert_eq!(position(&pair.standby).await, 23);
         pair.source.commit(0, 25).await;
         wait_for_offset(&pair.standby, 25).await;
+    });
+}
+
+#[test]
+fn consumer_is_not_moved_past_records_that_the_source_has_replaced() {
+    run(1, async |pair| {
+        let backup = pair.source.cluster.snapshot(NodeId(1));
+        pair.write(5).await;
+        pair.converge().await;
+
+        nemesis::restore(&mut pair.source.cluster, &backup).await;
+        pair.write(10).await;
+        pair.source.commit(0, 24).await;
+
+        assert_eq!(position(&pair.standby).await, 10);
+        pair.standby.wait_for("FAILED", |row| row.state == "FAILED").await;
+        assert_eq!(position(&pair.standby).await, 10);
     });
 }
