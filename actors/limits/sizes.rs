@@ -36,7 +36,8 @@ pub(crate) const REQUEST_PARTS_BYTES: Share = Share { divisor: 32, max: 32 * MIB
 /// The entries in all lists of a client's request.
 pub(crate) const REQUEST_ENTRIES: Share = Share { divisor: 2 * KIB, max: 1_000_000 };
 
-/// The decompressed records of a produced batch. Compaction holds them in memory all at once.
+/// The decompressed records of a produced batch, which may be a single one. Compaction holds one
+/// record in memory at a time.
 pub(crate) const DECOMPRESSED_BYTES: Share = Share { divisor: 4, max: DECOMPRESSED_BYTES_MAX };
 
 /// The memory of a decoder that may run beside others, which is at least the window of zstd's

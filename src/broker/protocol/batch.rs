@@ -26,7 +26,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::compression::{self, Compression, DECOMPRESSED_BYTES_MAX, Origin, Unpacker};
+use crate::compression::{self, Compression, Origin, Pieces, Unpacker};
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use crate::record::{self, RecordShape, Records};
 
@@ -439,25 +439,33 @@ impl RecordBatch {
         self.header.verify_crc(&self.bytes)
     }
 
-    /// The records in order, decompressed up to [`DECOMPRESSED_BYTES_MAX`].
+    /// The records in order. They are decompressed as they are read, and each may have up to
+    /// [`compression::DECOMPRESSED_BYTES_MAX`] bytes.
     pub fn records(&self) -> Result<Records, Error> {
-        self.records_within(DECOMPRESSED_BYTES_MAX)
+        let first = Pieces::first(self.header.compression()?, self.payload());
+        let (plain, pieces) = first.map_err(|source| self.header.compression_error(source))?;
+        Ok(self.records_in(plain).followed_by(pieces))
     }
 
-    /// The records in order, decompressed up to `limit` bytes.
+    /// The records in order, if together they have at most `limit` decompressed bytes. This is for
+    /// a caller that keeps them.
     pub fn records_within(&self, limit: usize) -> Result<Records, Error> {
+        Ok(self.records_in(self.plain(limit)?))
+    }
+
+    fn records_in(&self, plain: Bytes) -> Records {
         let header = &self.header;
         let append_time = match header.timestamp_type() {
             TimestampType::CreateTime => None,
             TimestampType::LogAppendTime => Some(header.max_timestamp),
         };
-        Ok(Records::new(
-            self.plain(limit)?,
+        Records::new(
+            plain,
             header.record_count,
             header.base_offset,
             header.base_timestamp,
             append_time,
-        ))
+        )
     }
 
     /// The records' bytes, compressed as in the batch.

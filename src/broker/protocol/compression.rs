@@ -26,18 +26,20 @@ use serde::{Deserialize, Serialize};
 
 use self::gzip::GzipReader;
 use self::lz4::{FrameHeader, Lz4Reader};
+pub(crate) use self::pieces::Pieces;
 use self::snappy::SnappyReader;
 pub(crate) use self::unpacker::Unpacker;
 use self::zstandard::ZstdReader;
 
 mod gzip;
 mod lz4;
+mod pieces;
 mod pool;
 mod snappy;
 mod unpacker;
 mod zstandard;
 
-/// The default limit for the decompressed records of one batch.
+/// The most decompressed bytes that are in memory at once: a produced batch, or a stored record.
 pub const DECOMPRESSED_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// How the records of a batch are compressed: the low three bits of its attributes.

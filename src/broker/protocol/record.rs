@@ -17,9 +17,9 @@
 
 use std::io::{self, BufRead};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
-use crate::compression::Origin;
+use crate::compression::{Origin, Pieces};
 use crate::ids::{Offset, TimestampMs};
 
 /// The key and value of a header.
@@ -107,9 +107,11 @@ pub(crate) struct RecordShape {
 }
 
 /// The records of one batch in order. Ends after the first error.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Records {
     rest: Bytes,
+    /// What follows `rest`.
+    pieces: Option<Box<Pieces>>,
     index: i32,
     count: i32,
     base_offset: Offset,
@@ -127,17 +129,53 @@ impl Records {
         base_timestamp: TimestampMs,
         append_time: Option<TimestampMs>,
     ) -> Records {
-        Records { rest: plain, index: 0, count, base_offset, base_timestamp, append_time }
+        let pieces = None;
+        Records { rest: plain, pieces, index: 0, count, base_offset, base_timestamp, append_time }
+    }
+
+    pub(crate) fn followed_by(self, pieces: Option<Box<Pieces>>) -> Records {
+        Records { pieces, ..self }
     }
 
     /// The next record, and its bytes in the decompressed batch.
     pub(crate) fn next_with_bytes(&mut self) -> Option<Result<(Record, Bytes), Error>> {
-        let before = self.rest.clone();
-        let next = self.next()?;
-        Some(next.map(|record| (record, before.slice(..before.len() - self.rest.len()))))
+        let next = self.begin_next()?;
+        Some(next.map(|(record, size)| (record, self.rest.split_to(size))))
     }
 
-    fn read_next(&mut self) -> Result<Record, Error> {
+    /// Counts the next record, and returns it with its size. The caller takes that off `rest`.
+    fn begin_next(&mut self) -> Option<Result<(Record, usize), Error>> {
+        let next = self.read_across_pieces().transpose()?;
+        if next.is_ok() {
+            self.index += 1;
+        } else {
+            self.index = self.count;
+            self.rest = Bytes::new();
+            self.pieces = None;
+        }
+        Some(next)
+    }
+
+    fn read_across_pieces(&mut self) -> Result<Option<(Record, usize)>, Error> {
+        loop {
+            let outcome = if self.index < self.count {
+                match self.read_next() {
+                    Ok(found) => return Ok(Some(found)),
+                    Err(error) => Err(error),
+                }
+            } else if self.rest.is_empty() {
+                Ok(None)
+            } else {
+                return Err(Error::Trailing { count: self.count });
+            };
+
+            // The end of a piece looks like a damaged record, or like the end of the batch.
+            let Some(pieces) = self.pieces.take() else { return outcome };
+            (self.rest, self.pieces) = pieces.append_to(&self.rest).map_err(io::Error::other)?;
+        }
+    }
+
+    fn read_next(&self) -> Result<(Record, usize), Error> {
         let mut cursor = Cursor { bytes: &self.rest, position: 0 };
         let fault = |fault: ParseFault| fault.at(self.index, self.count);
         if cursor.varint("length").map_err(fault)? < 0 {
@@ -154,9 +192,7 @@ impl Records {
             .append_time
             .unwrap_or(TimestampMs(self.base_timestamp.0.wrapping_add(timestamp_delta)));
         let offset = Offset(self.base_offset.0.wrapping_add(i64::from(offset_delta)));
-        self.rest = self.rest.slice(cursor.position..);
-        self.index += 1;
-        Ok(Record { offset, timestamp, key, value, headers })
+        Ok((Record { offset, timestamp, key, value, headers }, cursor.position))
     }
 }
 
@@ -164,19 +200,11 @@ impl Iterator for Records {
     type Item = Result<Record, Error>;
 
     fn next(&mut self) -> Option<Result<Record, Error>> {
-        if self.index >= self.count {
-            if self.rest.is_empty() {
-                return None;
-            }
-            self.rest = Bytes::new();
-            return Some(Err(Error::Trailing { count: self.count }));
-        }
-        let record = self.read_next();
-        if record.is_err() {
-            self.index = self.count;
-            self.rest = Bytes::new();
-        }
-        Some(record)
+        let next = self.begin_next()?;
+        Some(next.map(|(record, size)| {
+            self.rest.advance(size);
+            record
+        }))
     }
 }
 

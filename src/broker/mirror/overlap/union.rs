@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use protocol::batch::{self, BatchBuilder, BatchHeader, RecordBatch, TimestampType};
+use protocol::compression::DECOMPRESSED_BYTES_MAX;
 use protocol::ids::{Offset, Sequence};
 use protocol::record::Record;
 
@@ -54,7 +55,8 @@ impl UnionInput {
         {
             first.verify_crc()?;
             let base_offset = first.header.base_offset;
-            let records = first.records()?.collect::<Result<VecDeque<Record>, _>>();
+            let records = first.records_within(DECOMPRESSED_BYTES_MAX)?;
+            let records = records.collect::<Result<VecDeque<Record>, _>>();
             let records =
                 records.map_err(|source| batch::Error::Record { base_offset, source })?;
             self.records = Some(records);

@@ -7,7 +7,7 @@ use proptest::test_runner::RngSeed;
 
 use super::produced::validate_produced;
 use super::*;
-use crate::compression::CompressionLevels;
+use crate::compression::{CompressionLevels, DECOMPRESSED_BYTES_MAX};
 use crate::error_code::ErrorCode;
 use crate::record::{Record, RecordHeader};
 
