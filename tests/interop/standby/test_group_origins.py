@@ -142,7 +142,7 @@ def test_backfill_leaves_copies_alone_and_asks_if_both_clusters_have_commits(tri
 
 
 @pytest.mark.long
-def test_choice_of_kafkas_offset_holds_in_a_second_run_without_the_commits_time(trip, standby):
+def test_choice_of_kafkas_offset_holds_in_a_second_run(trip, standby):
     trip.mirror(settings=OFTEN)
     group = Group(trip, "both", is_share=True)
     trip.stop()

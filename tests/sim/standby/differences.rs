@@ -98,50 +98,14 @@ fn setting_that_changes_while_the_applications_stop_needs_a_choice_too() {
 }
 
 #[test]
-#[ignore = "slow: a round trip for each clock"]
-fn work_on_both_clusters_is_found_with_any_clock_and_an_earlier_commit_is_not() {
-    for (lead_ms, is_after_failover) in [(-60_000, true), (60_000, false)] {
-        desk::run(Setup::Plain, async |desk| {
-            let kafka = &desk.pair.source;
-            let standby = &desk.pair.standby;
-            let id = TopicPartition::new(TOPIC, 0);
-            kafka.write(&id, BatchBuilder::new(), &[101, 102]).await.unwrap();
-            kafka.move_clock(lead_ms);
-            desk.create("").await;
-            standby.cluster.to_source.cut();
-            if !is_after_failover {
-                kafka.commit(0, 1).await;
-            }
-            sleep(Duration::from_secs(2)).await;
-            desk.confirm("failover --force").await;
-            sleep(Duration::from_secs(2)).await;
-            if is_after_failover {
-                kafka.commit(0, 1).await;
-            }
-            standby.commit(0, 2).await;
-            standby.cluster.to_source.heal();
-
-            let output = desk.standby(&format!("{FAILBACK} --yes")).await;
-            if is_after_failover {
-                assert_eq!(output.reason(), "groups-worked-on-both");
-            } else {
-                assert_eq!(output.json["result"], "done", "{}", output.text);
-            }
-        });
-    }
-}
-
-#[test]
-fn work_on_both_clusters_is_found_after_kafkas_clock_was_corrected() {
+fn work_on_both_clusters_is_found_whatever_the_times_of_kafkas_records_and_commits() {
     desk::run(Setup::Plain, async |desk| {
         let kafka = &desk.pair.source;
         let standby = &desk.pair.standby;
         fail_over(desk).await;
-        sleep(Duration::from_secs(2)).await;
-        for value in [150, 151] {
-            write(kafka, TOPIC, value).await;
-        }
+        let id = TopicPartition::new(TOPIC, 0);
         kafka.move_clock(-60_000);
+        kafka.write(&id, BatchBuilder::new(), &[150, 151]).await.unwrap();
         kafka.commit(0, 3).await;
         kafka.move_clock(60_000);
         write(standby, TOPIC, 102).await;
@@ -149,5 +113,22 @@ fn work_on_both_clusters_is_found_after_kafkas_clock_was_corrected() {
 
         let output = desk.standby(&format!("{FAILBACK} --yes")).await;
         assert_eq!(output.reason(), "groups-worked-on-both", "{}", output.text);
+    });
+}
+
+#[test]
+fn deleted_group_that_has_gone_on_at_kafka_keeps_its_offset_whatever_the_commits_time() {
+    desk::run(Setup::Plain, async |desk| {
+        let kafka = &desk.pair.source;
+        fail_over(desk).await;
+        let deletion = DeleteGroupsRequest { groups_names: vec![GROUP.to_owned()] };
+        desk.tool.standby().admin.group(GROUP).call(deletion).await.unwrap();
+        kafka.move_clock(-60_000);
+        kafka.commit(0, 1).await;
+        kafka.move_clock(60_000);
+
+        let output = desk.standby(&format!("{FAILBACK} --yes --differences standby")).await;
+        assert_eq!(output.reason(), "differences-stay", "{}", output.text);
+        assert_eq!(kafka.committed_by(GROUP, 0).await, Some(1));
     });
 }

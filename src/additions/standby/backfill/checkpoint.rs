@@ -202,9 +202,6 @@ pub struct Checkpoint {
     pub shift: Option<Shift>,
     /// The source's end when records of its own were last exported; 0 if it never had any.
     pub exported_end: SourceOffset,
-    /// Whether any of those records was newer than the failover.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub was_source_in_use: bool,
     pub verified: Option<Verified>,
     /// The source's log when it was last compared or verified.
     pub last_seen: Fingerprint,

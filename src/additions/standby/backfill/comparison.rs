@@ -222,7 +222,6 @@ async fn scan_partition(partition: &mut PartitionPair, ends: &SourceEnds) -> Res
     totals.only_at_source = totals.only_at_source.max(scan.foreign_records);
     totals.is_source_in_use |=
         partition.failover.time_ms.is_some_and(|time_ms| scan.newest_foreign_ms > Some(time_ms));
-    checkpoint.was_source_in_use |= totals.is_source_in_use;
     partition.stranded = Rc::new(stranded);
     partition.completed = Box::pin(completed::find(partition, stable_end)).await?;
     partition.totals.in_open_transactions =

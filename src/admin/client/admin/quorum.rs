@@ -13,14 +13,6 @@ pub async fn describe(admin: &Admin) -> Result<(PartitionData, Vec<Node>)> {
     admin.retry(|| describe_once(admin)).await
 }
 
-/// The time on the active controller's clock, which reports itself as caught up just now. Returns
-/// `None` if the cluster does not tell it, or not to this user.
-pub async fn controller_time_ms(admin: &Admin) -> Option<i64> {
-    let (log, _) = describe(admin).await.ok()?;
-    let leader = log.current_voters.iter().find(|voter| voter.replica_id == log.leader_id)?;
-    Some(leader.last_caught_up_timestamp).filter(|time_ms| *time_ms >= 0)
-}
-
 async fn describe_once(admin: &Admin) -> Result<(PartitionData, Vec<Node>)> {
     let topics = vec![describe_quorum_request::TopicData {
         topic_name: METADATA_TOPIC.to_owned(),

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::batch::BatchBuilder;
-use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::ids::TopicPartition;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -21,7 +20,6 @@ use super::story::{Story, StoryEvent};
 use crate::harness::mirroring::connection::group_coordinator;
 use crate::harness::mirroring::laptop::{Laptop, STANDBY};
 use crate::harness::mirroring::operator::MIRROR;
-use crate::harness::mirroring::pair::Pair;
 use crate::harness::mirroring::site::{Records, Site, accepted, batches, retry};
 use crate::harness::mirroring::tool::{FAULTS_MAX, QUIET_PERIOD, RUNS_MAX, Tool};
 use crate::harness::simulation::WAIT_TIMEOUT;
@@ -78,8 +76,11 @@ pub async fn run(story: &Story<'_>) {
     assert!(counted >= unsaved, "a start would discard {unsaved} records, but counts {counted}");
 
     let tool = Arc::new(Tool::new(pair));
-    let choice =
-        if has_commit_dated_after_failover(pair).await { "--offsets standby" } else { "" };
+    // The source may have committed a last transaction that the standby has not repeated. In every
+    // other case the failback must not ask.
+    let is_further_at_source =
+        at_source.offsets.iter().any(|(input, offset)| *offset > on_standby.offsets[input]);
+    let choice = if is_further_at_source { "--offsets standby" } else { "" };
     let command = format!("failback --yes --on {STANDBY} {choice}");
     let result = if story.happens(4) {
         Box::pin(Laptop::new(pair, &tool).run(&command)).await
@@ -100,31 +101,6 @@ pub async fn run(story: &Story<'_>) {
     for group in groups {
         group.check(&pair.source, &at_source).await;
     }
-}
-
-/// Whether the source has committed offsets that its clock dates at or after the failover. That
-/// clock is ahead of the standby's, so they may be those of the last forwarded transaction. Their
-/// time is what tells a failback that a group has worked at the source, so it may have to ask, and
-/// the guide says to choose the standby. In every other case it must not ask.
-async fn has_commit_dated_after_failover(pair: &Pair) -> bool {
-    let image = pair.standby.brokers()[0].host.image();
-    let stops = image.topics.partitions().filter_map(|(_, partition)| partition.stop.last());
-    let failover = stops.map(|stop| stop.failover.time).min().unwrap();
-
-    let log = reader(&pair.source).log(&group_coordinator()).await;
-    let mut open = BTreeSet::new();
-    batches(&log).iter().filter(|batch| batch.header.max_timestamp >= failover).any(|batch| {
-        let producer = batch.header.producer_id;
-        if batch.header.is_control()
-            && let Some(ControlRecord::EndTransaction { end, .. }) =
-                ControlRecord::of_batch(batch).unwrap()
-        {
-            return open.remove(&producer) && end == TransactionEnd::Commit;
-        }
-
-        open.insert(producer);
-        false
-    })
 }
 
 /// The application has gone on at the source, whose records the failback must not change.

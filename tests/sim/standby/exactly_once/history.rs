@@ -58,7 +58,7 @@ pub struct History {
 /// What consumers get from a cluster on which no application runs.
 pub struct Contents {
     pub records: BTreeMap<TopicPartition, Records>,
-    offsets: BTreeMap<TopicPartition, i64>,
+    pub offsets: BTreeMap<TopicPartition, i64>,
 }
 
 impl Contents {

@@ -181,14 +181,14 @@ fn commit_that_kafka_took_just_before_the_failover_needs_no_choice() {
         sleep(LAST_RESPONSES).await;
         Box::pin(story.fail_over("")).await;
         story.pair.standby.cluster.to_source.heal();
-        story.standby.commit(&input(), SPLIT, 2).await;
+        story.standby.commit(&input(), SPLIT, 4).await;
         assert_eq!(story.succeed("failback").await["offsetConflicts"], json!([]));
-        assert_eq!(story.kafka.position(&input(), SPLIT).await, 2);
+        assert_eq!(story.kafka.position(&input(), SPLIT).await, 4);
     });
 }
 
 #[test]
-fn forwarded_commit_that_reaches_kafka_after_the_failover_is_not_called_work_there() {
+fn forwarded_commit_that_reaches_kafka_after_the_failover_needs_no_choice() {
     story::run(1, forwarding(), async |story| {
         for _ in 0..4 {
             story.applications.write(&input()).await;
@@ -198,10 +198,7 @@ fn forwarded_commit_that_reaches_kafka_after_the_failover_is_not_called_work_the
         story.standby.commit(&input(), SPLIT, 3).await;
         // Kafka stores a forwarded commit exactly like this one, without a member or an epoch.
         story.kafka.commit(&input(), SPLIT, 2).await;
-        let refused = story.command("failback").await;
-        let text = refused["errors"][0]["text"].as_str().unwrap_or_default();
-        assert!(text.contains("has reached Kafka late"), "{refused}");
-        Box::pin(story.fail_back("--offsets standby")).await;
+        Box::pin(story.fail_back("")).await;
         assert_eq!(story.kafka.position(&input(), SPLIT).await, 3);
     });
 }
@@ -225,7 +222,7 @@ async fn work_on_both(story: &mut Story, choice: &str) {
     let end = story.kafka.end(&input()).await;
     let refused = story.command("failback").await;
     if refused["result"] == "done" {
-        // Both commits name the same record.
+        // The standby's offset continues what the group has done on Kafka.
         return assert_eq!(refused["offsetConflicts"], json!([]));
     }
     assert_eq!(refused["errors"][0]["code"], "groups-worked-on-both", "{refused}");

@@ -3,7 +3,7 @@
 use client::admin::group::commits::Commits;
 use client::admin::group::standby::origins::Origins;
 
-use super::conflicts::{self, ReadingGroup};
+use super::conflicts;
 use super::{BackfillGroup, Obstacle, source_offset_in};
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::context::BackfillContext;
@@ -11,7 +11,7 @@ use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::backfill::options::BackfillCluster;
 use crate::backfill::report::OffsetConflict;
-use crate::backfill::rules::choice::{self, CommitTime, GroupFinding, OffsetPair};
+use crate::backfill::rules::choice::{self, GroupFinding, OffsetPair};
 use crate::backfill::topics;
 use crate::backfill::topics::partition::PartitionPair;
 
@@ -31,12 +31,6 @@ struct Compared<'a> {
     pair: OffsetPair<'a>,
     finding: GroupFinding,
     has_worked_on_both: bool,
-}
-
-impl Compared<'_> {
-    fn reader(&self) -> ReadingGroup {
-        (self.pair.group.to_owned(), self.partition.id.clone())
-    }
 }
 
 impl BothOffsets {
@@ -59,8 +53,8 @@ impl BothOffsets {
                 .max(*self.read_at_source.get(id).unwrap_or(&SourceOffset::ZERO)),
             copy_start: partition.start_at_failover().unwrap_or(StandbyOffset::new(-1)),
             divergence: checkpoint.start,
+            own_end: checkpoint.exported_end.max(checkpoint.start.same_at_source()),
             has_source_lost_records: partition.source_lost_mirrored_records(),
-            is_source_in_use: checkpoint.was_source_in_use,
             first_stranded: checkpoint.first_stranded,
             is_transaction_left_out: checkpoint.repeating_groups.contains(&group.id),
         };
@@ -143,33 +137,25 @@ pub async fn compare_offsets(
     .await
 }
 
-/// Among the offsets that have moved on both clusters, marks those that have moved at the
-/// source since the failover. Without a failover, there are none.
+/// Among the offsets that have moved on both clusters, marks those that need the operator's
+/// choice. Without a failover, there are none.
 async fn find_work_on_both<'c, 'p: 'c>(
     context: &BackfillContext<'_>,
     partitions: &[PartitionPair],
     all: impl Iterator<Item = &'c mut Compared<'p>>,
 ) -> Result<()> {
-    let failover_ms = |compared: &Compared<'_>| compared.partition.failover.time_ms;
     let moved = all.filter(|compared| {
-        compared.finding == GroupFinding::MovedOnBoth && failover_ms(compared).is_some()
+        compared.finding == GroupFinding::MovedOnBoth
+            && compared.partition.failover.time_ms.is_some()
     });
     let moved: Vec<_> = moved.collect();
-    let Some(time_ms) = moved.iter().filter_map(|compared| failover_ms(compared)).min() else {
+    if moved.is_empty() {
         return Ok(());
-    };
-    let readers = moved.iter().map(|compared| compared.reader()).collect();
-    let recent = Box::pin(conflicts::committed_since(context, &readers, time_ms)).await?;
+    }
     let starts = Box::pin(context.source_starts(&topics::ids_at_source(partitions))).await?;
     for compared in moved {
-        // The start offsets of share groups are not in the offsets topic.
-        let time = if compared.pair.is_share {
-            CommitTime::Unknown
-        } else {
-            recent.time_of(&compared.reader())
-        };
         let start = starts.get(&compared.partition.id).copied().unwrap_or_default();
-        compared.has_worked_on_both = choice::has_worked_on_both(&compared.pair, time, start);
+        compared.has_worked_on_both = choice::has_worked_on_both(&compared.pair, start);
     }
     Ok(())
 }

@@ -18,11 +18,10 @@ use crate::backfill::comparison::completed::CompletedOutcome;
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::context::BackfillContext;
 use crate::backfill::error::Result;
-use crate::backfill::groups::conflicts::{ReadingGroup, committed_since};
+use crate::backfill::groups::conflicts::ReadingGroup;
 use crate::backfill::groups::search::{PendingOffsets, find_groups};
 use crate::backfill::offsets::{SourceOffset, untyped};
 use crate::backfill::rereading::despite_deletions;
-use crate::backfill::rules::choice::CommitTime;
 use crate::backfill::tail::Tail;
 use crate::backfill::topics::partition::PartitionPair;
 use crate::usage::completed_commits;
@@ -87,8 +86,7 @@ pub async fn find(
         }
     }
 
-    let working = working_producers(context, partitions, &history, &at_source, failover_ms);
-    let working = Box::pin(working).await?;
+    let working = Box::pin(working_producers(partitions, &history, &at_source)).await?;
     let by_producer = producers.keys().map(|producer| {
         let readers = history.advances.remove(producer).unwrap_or_default().into_keys().collect();
         let is_whole = history.untraced.is_empty()
@@ -103,17 +101,14 @@ pub async fn find(
 
 /// The producers whose applications have worked at the source, or may have.
 async fn working_producers(
-    context: &BackfillContext<'_>,
     partitions: &[PartitionPair],
     history: &GroupHistory,
     at_source: &ReaderOffsets,
-    failover_ms: i64,
 ) -> Result<BTreeSet<i64>> {
     let written = partitions.iter().filter(|partition| partition.checkpoint.has_exported());
     let scans = written
         .map(|partition| despite_deletions(async move || active_producers(partition).await));
     let mut working: BTreeSet<_> = concurrently(scans).await?.into_iter().flatten().collect();
-    let mut in_doubt = Vec::new();
     for (&producer, advances) in &history.advances {
         let is_aborted = has_outcome(partitions, producer, CompletedOutcome::Aborted);
         for (reader, &Advance { before, after }) in advances {
@@ -121,21 +116,12 @@ async fn working_producers(
             if Some(offset) <= before || !is_from_client(partitions, reader, offset) {
                 continue;
             }
-            let may_be_earlier_offset = before.is_none() && offset <= after;
+            // The source may have committed the transaction itself, and removed its records since.
             let may_be_own_offset = !is_aborted && offset == after;
-            if may_be_earlier_offset || may_be_own_offset {
-                in_doubt.push((producer, reader));
-            } else {
+            if !may_be_own_offset {
                 working.insert(producer);
             }
         }
-    }
-    if !in_doubt.is_empty() {
-        let readers = in_doubt.iter().map(|&(_, reader)| reader.clone()).collect();
-        let recent = Box::pin(committed_since(context, &readers, failover_ms)).await?;
-        // If the source hides the times of its commits, the operator has to decide.
-        in_doubt.retain(|&(_, reader)| recent.time_of(reader) != CommitTime::BeforeFailover);
-        working.extend(in_doubt.into_iter().map(|(producer, _)| producer));
     }
     Ok(working)
 }

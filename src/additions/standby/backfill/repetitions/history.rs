@@ -7,11 +7,10 @@ use mirror::keys::coordinator_of;
 use protocol::batch::RecordBatch;
 use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::ids::ProducerEpoch;
-use protocol::record::Record;
 
 use crate::backfill::context::BackfillContext;
 use crate::backfill::error::Result;
-use crate::backfill::groups::conflicts::{OFFSETS_TOPIC, ReadingGroup, parse_commit_key};
+use crate::backfill::groups::conflicts::{OFFSETS_TOPIC, ReadingGroup, parse_commit};
 use crate::backfill::groups::search::group_patterns;
 
 /// How a transaction has changed a reader's offset.
@@ -92,7 +91,7 @@ impl GroupHistory {
             let record = record?;
             replay.has_gaps |= record.offset.0 != replay.next_offset;
             replay.next_offset = record.offset.0 + 1;
-            let commit = parse_commit(record).filter(|((group, _), _)| groups.contains(group));
+            let commit = parse_commit(&record).filter(|((group, _), _)| groups.contains(group));
             let Some((reader, offset)) = commit else { continue };
             let is_late = batch.header.max_timestamp.0 >= replay.failover_ms;
             if replay.seen.insert(reader.clone()) && is_late && replay.has_gaps {
@@ -129,12 +128,4 @@ impl GroupHistory {
             self.advances.entry(producer).or_default().extend(advances);
         }
     }
-}
-
-/// Returns `None` for a tombstone, and for the other types of records. A value begins with its
-/// version in two bytes, and the offset.
-fn parse_commit(record: Record) -> Option<(ReadingGroup, i64)> {
-    let reader = parse_commit_key(&record.key?)?;
-    let value = record.value?;
-    Some((reader, i64::from_be_bytes(*value.get(2..)?.first_chunk()?)))
 }

@@ -2,7 +2,8 @@
 //!
 //! A group that has not worked on the standby keeps the source's offset, unless the source has
 //! lost that offset's commit or its records. A group that has worked only on the standby gets the
-//! standby's offset. If it has worked on both clusters since the failover, the operator chooses.
+//! standby's offset. If it has worked on both, and the standby's offset would give up a part
+//! of its progress at the source, the operator chooses. No rule needs the time of a commit.
 
 use protocol::offset_origin::OffsetOrigin;
 
@@ -26,9 +27,9 @@ pub struct OffsetPair<'a> {
     pub copy_start: StandbyOffset,
     /// The offset up to which both logs have the same records.
     pub divergence: StandbyOffset,
+    /// The end of the records that only the source has; `divergence` if there are none.
+    pub own_end: SourceOffset,
     pub has_source_lost_records: bool,
-    /// Whether the source has got records of its own since the failover.
-    pub is_source_in_use: bool,
     /// The offset of the first record that is written again because the source has aborted it.
     pub first_stranded: Option<StandbyOffset>,
     /// Whether the standby's offset includes a transaction whose records the backfill leaves out.
@@ -53,14 +54,6 @@ pub enum GroupFinding {
     /// It has gone on from a transaction that is left out. The standby's offset could skip inputs
     /// whose results the source will never get, so no option selects it.
     MustRepeat,
-}
-
-/// When the source has last stored a commit of a group in a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CommitTime {
-    BeforeFailover,
-    SinceFailover,
-    Unknown,
 }
 
 impl GroupFinding {
@@ -150,26 +143,18 @@ fn forgotten_offset(pair: &OffsetPair<'_>) -> Option<SourceOffset> {
     (pair.read_at_source < copied && !may_be_raised).then_some(copied)
 }
 
-/// For [`GroupFinding::MovedOnBoth`], whether the group has worked at the source since the
-/// failover. Otherwise the source has only taken a last commit that the mirror could no longer
-/// copy, or has deleted records. `source_start` is where the source's log begins.
-pub fn has_worked_on_both(
-    pair: &OffsetPair<'_>,
-    time: CommitTime,
-    source_start: SourceOffset,
-) -> bool {
-    let &OffsetPair { is_share, on_standby, at_source, divergence, is_source_in_use, .. } = pair;
-    let common_end = divergence.same_at_source();
-    // This needs no time of a commit, which is wrong if the source's clock has been set since.
-    let has_read_own_records = is_source_in_use && at_source > common_end;
-    match time {
-        CommitTime::BeforeFailover => has_read_own_records,
-        CommitTime::SinceFailover => true,
-        // A share group's start offset follows the start of the log, even if nobody reads.
-        CommitTime::Unknown if is_share && at_source <= source_start => false,
-        // The operator is also asked if the standby's offset would rewind the group.
-        CommitTime::Unknown => {
-            has_read_own_records || on_standby.same_at_source() < at_source.min(common_end)
-        }
+/// For [`GroupFinding::MovedOnBoth`], whether the group's work at the source matters. It does not
+/// if the standby's offset continues it, as after a last commit that the mirror could no longer
+/// copy. `source_start` is where the source's log begins.
+pub fn has_worked_on_both(pair: &OffsetPair<'_>, source_start: SourceOffset) -> bool {
+    let &OffsetPair { is_share, on_standby, at_source, divergence, own_end, .. } = pair;
+    // A share group's start offset follows the start of the log, even if nobody reads.
+    if is_share && at_source <= source_start {
+        return false;
     }
+    let common_end = divergence.same_at_source();
+    let would_rewind = on_standby.same_at_source() < at_source.min(common_end);
+    // It would skip the rest of the source's own records, or repeat backfilled ones.
+    let has_gone_its_own_way = at_source > common_end && at_source != own_end;
+    would_rewind || has_gone_its_own_way
 }

@@ -4,7 +4,7 @@ use golden::Golden;
 use protocol::ids::TimestampMs;
 use protocol::offset_origin::OffsetOrigin;
 
-use super::choice::{CommitTime, GroupFinding, OffsetPair, compare, has_worked_on_both};
+use super::choice::{GroupFinding, OffsetPair, compare, has_worked_on_both};
 use super::lowering::lowered;
 use super::placement::{LogStarts, TranslatedOffset, place};
 use super::resumption::{SwapOffsets, after_swap};
@@ -48,23 +48,25 @@ fn store(pair: &mut OffsetPair<'_>, how: &str, offset: i64) -> bool {
 /// A command is the history of the offset on the standby, followed by the source's offset and any
 /// special circumstances. The output has the finding, and whose offset counts with each option.
 fn choose(command: &str) -> String {
-    let mut pair = OffsetPair { group: "g", divergence: standby(100), ..OffsetPair::default() };
+    let mut pair = OffsetPair {
+        group: "g",
+        divergence: standby(100),
+        own_end: source(100),
+        ..OffsetPair::default()
+    };
     let mut known = KnownOffsets::default();
-    let mut time = CommitTime::Unknown;
     let mut source_start = source(0);
     for (name, number) in words(command) {
         match name {
             _ if store(&mut pair, name, number) => {}
             "kafka" => [pair.at_source, pair.read_at_source] = [source(number); 2],
             "acknowledged" => pair.read_at_source = source(number),
-            "before-failover" => time = CommitTime::BeforeFailover,
-            "since-failover" => time = CommitTime::SinceFailover,
             "share" => pair.is_share = true,
             "copy-start" => pair.copy_start = standby(number),
             "stranded" => pair.first_stranded = Some(standby(number)),
             "left-out" => pair.is_transaction_left_out = true,
             "kafka-start" => source_start = source(number),
-            "kafka-in-use" => pair.is_source_in_use = true,
+            "own-records-to" => pair.own_end = source(number),
             "kafka-lost-records" => pair.has_source_lost_records = true,
             "intact-to" => known.note_first_seen(pair.at_source, source(number)),
             "moved-earlier" => known.note_moved([("g", source(number))].into_iter()),
@@ -72,8 +74,7 @@ fn choose(command: &str) -> String {
         }
     }
     let finding = compare(&pair, &known);
-    let on_both =
-        finding == GroupFinding::MovedOnBoth && has_worked_on_both(&pair, time, source_start);
+    let on_both = finding == GroupFinding::MovedOnBoth && has_worked_on_both(&pair, source_start);
     let name = |preferred| match finding.cluster(on_both, preferred) {
         BackfillCluster::Source => "Kafka's",
         BackfillCluster::Standby => "the standby's",
