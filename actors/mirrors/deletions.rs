@@ -33,11 +33,9 @@ pub(crate) async fn find(
     let mut groups = deleted_groups(context, &is_selected).await?;
 
     let image = context.host.image();
-    let has_lost_data = image.has_lost_data(context.mirror());
     let mut deletions = Vec::new();
     for topic in image.mirror_topics(context.mirror()).filter(|topic| is_selected(&topic.name)) {
-        // A stop includes such a copy if it is named, or if the source has lost data.
-        let is_deleted = image.is_deleted_copy(topic) && !is_named(&topic.name) && !has_lost_data;
+        let is_deleted = image.is_deleted_copy(topic);
         let deletion = WaitingDeletion {
             topic_name: topic.name.to_string(),
             is_deleted,

@@ -48,7 +48,7 @@ impl MetadataImage {
     /// Stops the named topics of a mirror and those that match a pattern; one result per topic. A
     /// topic that is stopping or stopped already succeeds, and is writable again if it was
     /// backfilled. The patterns are removed from `mirror.topics.include`.
-    /// The copy of a topic that the source has deleted is stopped only by name.
+    /// The copy of a topic that the source has deleted is stopped only by name, and by no drain.
     ///
     /// # Errors
     /// No such mirror (137); an invalid pattern (40); a redirect without a bootstrap port, or
@@ -60,13 +60,19 @@ impl MetadataImage {
         let mirror = self.enabled_mirror(&request.mirror_name)?;
         patterns::check_length(&request.patterns)?;
         let patterns = patterns::compile(&request.patterns)?;
-        let named =
-            request.topics.iter().map(|topic| (topic.topic_name.clone(), TopicId(topic.topic_id)));
+        let is_deleted = |name: &str| {
+            self.topics.by_name(name).is_some_and(|topic| self.is_deleted_copy(topic))
+        };
+        let named = request
+            .topics
+            .iter()
+            .filter(|topic| !request.is_drained || !is_deleted(&topic.topic_name))
+            .map(|topic| (topic.topic_name.clone(), TopicId(topic.topic_id)));
         // After a disaster, nobody knows which of the missing topics were deleted on purpose.
-        let has_lost_data = self.has_lost_data(&mirror);
+        let includes_deleted = !request.is_drained && self.has_lost_data(&mirror);
         let matching = self
             .mirror_topics(&mirror)
-            .filter(|topic| has_lost_data || !self.is_deleted_copy(topic))
+            .filter(|topic| includes_deleted || !self.is_deleted_copy(topic))
             .filter(|topic| patterns.matches(&topic.name))
             .map(|topic| (topic.name.to_string(), topic.id));
         let (mut records, outcomes) =
