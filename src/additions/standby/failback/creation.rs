@@ -1,5 +1,5 @@
 //! Gives the source a topic for each one that is copied from its first record, whether the source
-//! has lost it or has never had it. An empty topic that exists there keeps its own settings.
+//! has lost it or has never had it. An empty topic that exists there is filled.
 
 use std::collections::BTreeMap;
 
@@ -66,7 +66,11 @@ pub struct Creation {
     pub missing: Vec<CreatableTopic>,
     /// The topics that the source has already.
     pub existing: Vec<String>,
-    /// The settings in which the source's topics will differ from the standby's.
+    /// Those of them that still have their own settings, which no run has relaxed for the copy.
+    pub(super) unrelaxed: Vec<String>,
+    /// The settings of those topics that need the operator's choice.
+    pub(super) to_choose: Vec<StandbyDifference>,
+    /// The other settings in which the source's topics will differ from the standby's.
     pub differences: Vec<StandbyDifference>,
     /// The missing and the existing topics, by how safely they will be stored.
     pub durability: BTreeMap<Durability, Vec<String>>,
@@ -223,6 +227,10 @@ impl Creation {
         // An earlier run has made this comparison before it relaxed the settings.
         if is_relaxed(theirs) {
             return;
+        }
+        // A copy without a policy has no settings that the source could take.
+        if value(&ours, "cleanup.policy") != Some("") {
+            self.unrelaxed.push(topic.to_owned());
         }
         let policy = value(theirs, "cleanup.policy").unwrap_or_default();
         self.differences.extend(setting_changes(topic, &ours, theirs));

@@ -15,6 +15,7 @@ use super::access;
 use super::blocker::{Blocker, Permission};
 use super::changes::{Changes, Clusters, StandbyDifference};
 use super::choices::Choices;
+use super::creation::Creation;
 use super::error::{Error, refuse_if_any};
 use super::operator::{FailbackEvent, Operator};
 use super::plan::FailbackPlan;
@@ -38,10 +39,12 @@ pub(super) async fn plan<O: Operator>(
     let subjects: BTreeSet<_> = plan.subjects.iter().chain(listed).copied().collect();
     let subjects: Vec<_> = subjects.into_iter().collect();
     let logs = plan.log_differences.clone();
-    let changes = Box::pin(compare(run, plan, &subjects, logs)).await?;
+    let mut changes = Box::pin(compare(run, plan, &subjects, logs)).await?;
+    note_empty_topics(&mut plan.creation, &mut changes);
     run.show(FailbackEvent::Compared(&changes));
     if plan.subjects.is_empty() {
-        return Ok(Vec::new());
+        // Even a run that only copies relaxes these settings, so that no later one could ask.
+        changes = Changes { to_choose: plan.creation.to_choose.clone(), ..Changes::default() };
     }
 
     let mut blockers = refusals(&run.options.differences, &changes);
@@ -50,6 +53,32 @@ pub(super) async fn plan<O: Operator>(
     }
     blockers.extend(Box::pin(missing_permissions(run, &plan.source, &changes)).await?);
     Ok(blockers)
+}
+
+/// The copy relaxes the settings of the source's empty topics, so only the plan compares them.
+fn note_empty_topics(creation: &mut Creation, changes: &mut Changes) {
+    let topics = std::mem::take(&mut creation.unrelaxed);
+    let of_empty_topics = changes.to_choose.iter().filter(|difference| {
+        matches!(difference, StandbyDifference::Setting { topic, .. } if topics.contains(topic))
+    });
+    creation.to_choose = of_empty_topics.cloned().collect();
+    creation.differences.retain(|difference| !creation.to_choose.contains(difference));
+    changes.others.retain(|difference| !creation.differences.contains(difference));
+}
+
+/// Gives the source's empty topics the standby's settings, if the operator has chosen that. This
+/// must precede the copy, which ends by putting back the settings that it has found.
+pub(super) async fn settle_empty_topics<O: Operator>(
+    run: &FailbackRun<'_, O>,
+    plan: &FailbackPlan,
+) -> RunResult<O> {
+    let differences = &plan.creation.to_choose;
+    if !differences.is_empty() && run.options.differences.takes(ChangeSubject::Settings) {
+        let taken = SourceChanges::of(differences.iter());
+        Box::pin(taken.apply::<O::Error>(&plan.source, None)).await?;
+        run.show(FailbackEvent::DifferencesTaken(differences));
+    }
+    Ok(())
 }
 
 /// Compares the clusters again, and refuses if a difference has no choice. Then it gives the
@@ -133,6 +162,7 @@ async fn compare<O>(
     logs.retain(|difference| !difference.is_empty());
     let mut lost_topics = run.scope.new_topics.names();
     lost_topics.extend_from_slice(&plan.lost_topics);
+    lost_topics.retain(|topic| !plan.creation.unrelaxed.contains(topic));
     // A run that leaves topics for later concerns only those that it names.
     let last_stage = run.scope.rows.first().filter(|_| run.scope.postponed_topics.is_empty());
     let clusters = Clusters {

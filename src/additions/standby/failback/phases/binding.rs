@@ -20,7 +20,7 @@ use crate::failback::plan::FailbackPlan;
 use crate::failback::rebinding::Rebinding;
 use crate::failback::run::{FailbackRun, RunResult};
 use crate::failback::scope::FailbackScope;
-use crate::failback::{access, start};
+use crate::failback::{access, settlement, start};
 use crate::requests::binding;
 
 const POLL_PAUSE: Duration = Duration::from_secs(1);
@@ -61,6 +61,7 @@ impl Binding {
             }
         }
         if !self.plan.creation.is_empty() {
+            Box::pin(settlement::settle_empty_topics(run, &self.plan)).await?;
             Box::pin(self.create_topics(run)).await?;
         }
         Ok(Exporting { plan: self.plan })
