@@ -90,6 +90,11 @@ pub struct Ledger {
     pub has_committed: BTreeSet<Cluster>,
     /// The topics that members of `billing` may have subscribed to.
     pub members: BTreeSet<(Cluster, Topic)>,
+    /// The topics that any member of `billing` has ever subscribed to.
+    ever_joined: BTreeSet<(Cluster, Topic)>,
+    /// Those of them whose member may be back until its session ends, because a damaged disk has
+    /// lost its leaving.
+    pub revived_members: BTreeSet<(Cluster, Topic)>,
     /// The clusters on which an operator has changed ACLs.
     pub has_own_acls: BTreeSet<Cluster>,
     pub has_skewed_clock: bool,
@@ -332,12 +337,18 @@ impl Ledger {
         let reopened = &readable(event.before, cluster) & &event.after.held(cluster);
         self.destroyed.extend(&reopened - &left);
 
+        let joined = self.ever_joined.iter().filter(|(other, _)| *other == cluster);
+        self.revived_members.extend(joined);
         self.damaged.insert(cluster);
         self.note_loss(cluster);
         self.last_commit.values_mut().for_each(|cluster| *cluster = None);
     }
 
     fn note_groups(&mut self, event: &Event<'_>) {
+        self.ever_joined.extend(&self.members);
+        if let HistoryStep::Consume(cluster, Group::Billing, partition, _) = *event.step {
+            self.ever_joined.insert((cluster, partition.topic()));
+        }
         match *event.step {
             HistoryStep::Join(cluster, topic) => _ = self.members.insert((cluster, topic)),
             HistoryStep::Trial(cluster, partition) => {

@@ -9,7 +9,7 @@ use mirror::MirroringState::{Mirroring, Paused};
 use super::{Promise, Rest, Violation};
 use crate::lifecycle::command_line::CommandLine;
 use crate::lifecycle::ledger::{Event, Ledger};
-use crate::lifecycle::names::{Cluster, Partition};
+use crate::lifecycle::names::{Cluster, Group, Partition};
 use crate::lifecycle::observation::{CommandResult, Outcome, PartitionView, RecordId};
 use crate::lifecycle::quirks::Quirk;
 use crate::lifecycle::steps::HistoryStep;
@@ -60,7 +60,10 @@ impl Promise for Commands {
             broken.extend(run.check_failover());
             broken.extend(run.check_restore());
             broken.extend(run.check_removal());
-        } else if matches!(event.step, HistoryStep::Run(..)) && ledger.faults.is_healthy(cluster) {
+        } else if matches!(event.step, HistoryStep::Run(..))
+            && ledger.faults.is_healthy(cluster)
+            && !run.meets_revived_member()
+        {
             if event.is_advised && !run.asks_question() && !run.meets_transaction() {
                 broken.push(format!("advised-{}-fails:{}", command.action(), result.error()));
             } else if is_repetition && command.does(&REPEATABLE) && !command.has("--wait") {
@@ -251,6 +254,16 @@ impl<'a> Run<'a> {
         let is_unforced = command.does(&["failover"]) && !command.has("--force");
         (is_unforced && was_running && has_stopped && source_works)
             .then(|| "failover-from-working-source".to_owned())
+    }
+
+    /// A coordinator cannot tell a revived member from a live one, so the command times out and
+    /// names its group.
+    fn meets_revived_member(&self) -> bool {
+        let Run { ledger, command, result, .. } = *self;
+        let printed = format!("{}{}", result.messages, result.json);
+        ["consumers-at-source", "standby-not-drained"].contains(&result.error())
+            && printed.contains(Group::Billing.name())
+            && ledger.revived_members.iter().any(|(_, topic)| command.selects(*topic))
     }
 
     /// A failback waits only for the applications of the topics that it moves.

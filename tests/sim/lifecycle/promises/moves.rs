@@ -31,12 +31,15 @@ pub struct Moves {
 }
 
 /// One partition that a command has moved.
+#[derive(Clone, Copy)]
 struct Move<'a> {
     command: &'a CommandLine,
     partition: Partition,
     from: Cluster,
     to: Cluster,
     left: &'a PartitionView,
+    /// The same afterwards, if it is a copy itself, which goes on copying during the move.
+    left_later: Option<&'a PartitionView>,
     found: &'a PartitionView,
     before: &'a Observation,
     ledger: &'a Ledger,
@@ -63,6 +66,9 @@ impl Promise for Moves {
                 let older = newest.into_iter().flat_map(|id| ledger.predecessors_in_log(id));
                 self.known_to_standby.extend(older);
             }
+            if unfinished.is_none() {
+                self.forget_what_standby_lacks(event);
+            }
         }
         if let Some((_, command, result)) = event.command()
             && !result.has_succeeded()
@@ -77,6 +83,23 @@ impl Promise for Moves {
 }
 
 impl Moves {
+    /// A failover lacks what B's disk has lost, and what lies outside the log of a copy. B cannot
+    /// have deleted those records for its clients, even if it has had them before.
+    fn forget_what_standby_lacks(&mut self, event: &Event<'_>) {
+        if event.step.damaged_cluster() == Some(Cluster::B) {
+            let lost = &event.before.held(Cluster::B) - &event.after.held(Cluster::B);
+            self.known_to_standby.retain(|id| !lost.contains(id));
+        }
+        for (partition, copy) in event.after.on(Cluster::B).filter(|(_, view)| view.is_copy()) {
+            let Some(original) = event.after.get(Cluster::A, partition) else { continue };
+            for (offset, record) in &original.log.records {
+                if !(copy.log.start..copy.log.end).contains(offset) {
+                    self.known_to_standby.remove(&record.id);
+                }
+            }
+        }
+    }
+
     fn note_writes(&mut self, event: &Event<'_>, ledger: &Ledger) {
         let has_failed_over = |view: &Observation, partition| {
             view.get(Cluster::B, partition).is_some_and(PartitionView::is_writable)
@@ -154,6 +177,7 @@ fn moves<'a>(event: &Event<'a>, ledger: &'a Ledger, earlier: &'a Moves) -> Vec<M
             from,
             to,
             left,
+            left_later: event.after.get(from, partition).filter(|_| left.is_copy()),
             found,
             before: event.before,
             ledger,
@@ -167,16 +191,25 @@ impl Move<'_> {
     fn check(&self) -> Vec<Violation> {
         let Move { partition, from, to, .. } = self;
         let direction = if self.is_failback() { "failback" } else { "drain" };
-        let mut differences = vec![self.compare_records(), self.compare_settings()];
-        differences.push(self.compare_keys());
-        differences.push(self.compare_readers());
-        differences.extend(Group::ALL.iter().map(|group| self.compare_offsets(*group)));
+        let mut differences = self.compare();
+        if let Some(later) = self.left_later {
+            let remaining = Move { left: later, left_later: Some(self.left), ..*self }.compare();
+            differences.retain(|(rule, _)| remaining.iter().any(|(other, _)| other == rule));
+        }
 
         let violation = |(rule, details)| {
             let details = format!("{partition} has moved from {from} to {to}, but {details}");
             Violation::new(format!("moves/{rule}-after-{direction}"), details)
         };
-        differences.into_iter().flatten().map(violation).collect()
+        differences.into_iter().map(violation).collect()
+    }
+
+    fn compare(&self) -> Vec<Difference> {
+        let mut differences = vec![self.compare_records(), self.compare_settings()];
+        differences.push(self.compare_keys());
+        differences.push(self.compare_readers());
+        differences.extend(Group::ALL.iter().map(|group| self.compare_offsets(*group)));
+        differences.into_iter().flatten().collect()
     }
 
     /// Whether the operator has told a failback to leave Kafka as it is in this subject.
@@ -252,8 +285,9 @@ impl Move<'_> {
             let is_overtaken = newest.is_some_and(|record| self.was_left_behind(record.id));
             !is_copied && (is_overtaken || self.keeps_kafka(ChangeSubject::Keys))
         };
-        let key =
-            ledger.differing_keys(&left.log, &found.log).into_iter().find(|key| !is_kept(key))?;
+        let later = self.left_later.unwrap_or(left).log.table();
+        let mut keys = ledger.differing_keys(&left.log, &found.log).into_iter();
+        let key = keys.find(|key| !is_kept(key) && table.get(key) == later.get(key))?;
         let is_live = table.contains_key(&key);
         Some((
             if is_live { "key-differs" } else { "deleted-key-back" },

@@ -90,6 +90,9 @@ async fn break_nodes(venue: &mut Venue, step: &HistoryStep) -> Result<(), &'stat
             venue.simulation.heal().await;
         }
         HistoryStep::StopNode(_, node) if has_spare_node => {
+            if is_last_in_sync(venue, NodeId(node)) {
+                return Err("a partition has no other replica in sync");
+            }
             venue.simulation.stop(NodeId(node)).await;
         }
         HistoryStep::SlowLink(_, from, to, millis) if from.max(to) <= nodes[nodes.len() - 1].0 => {
@@ -125,6 +128,15 @@ async fn break_nodes(venue: &mut Venue, step: &HistoryStep) -> Result<(), &'stat
         _ => return Err("the cluster has the wrong number of running nodes for that"),
     }
     Ok(())
+}
+
+/// The other replicas may still be catching up after a power cut.
+fn is_last_in_sync(venue: &Venue, node: NodeId) -> bool {
+    venue.brokers().iter().any(|broker| {
+        let image = broker.host.image();
+        let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
+        partitions.any(|partition| partition.isr.iter().all(|replica| *replica == node))
+    })
 }
 
 /// The routes of the tools and of other clusters' mirrors.
