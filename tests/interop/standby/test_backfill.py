@@ -7,6 +7,7 @@ import contextlib
 import json
 import random
 import signal
+import subprocess
 import time
 
 import harness
@@ -622,11 +623,61 @@ def test_export_leaves_out_aborted_and_backfilled_records_and_overwrites_no_file
     assert trip.file.read_text() == "precious"
 
 
-def log_in(trip, issuer, *permissions):
+def log_in(trip, issuer, *permissions, base=PERMISSIONS):
     """Lets the tool use a new user, who has a mirror's permissions and these."""
     trip.kafka.set_password(trip.topic, SECRET)
-    trip.kafka.set_permissions(trip.topic, [*PERMISSIONS, *permissions])
+    trip.kafka.set_permissions(trip.topic, [*base, *permissions])
     trip.connect(trip.kafka.listener("SASL"), **login(issuer, user=trip.topic))
+
+
+@pytest.mark.long
+def test_group_that_only_kafka_knows_is_lowered_or_nothing_is_copied(rough, issuer):
+    group = f"{rough.topic}-unknown"
+    rough.fail_over()
+    with lost_in_a_power_cut(rough):
+        rough.write(rough.kafka, 19)
+        confluent.commit(rough.kafka, group, rough.topic, [29])
+    rough.kafka.restart()
+    rough.write(rough.standby, 50)
+
+    writing = AclOperation.WRITE, ResourceType.TOPIC
+    on_topics = [it for it in PERMISSIONS if it[1] == ResourceType.TOPIC]
+    log_in(rough, issuer, writing, base=on_topics)
+    refused = rough.complete("--shift-offsets", code=REFUSED)
+    assert codes(refused) == ["groups-hidden-at-source"]
+    log_in(rough, issuer, writing)
+    refused = rough.complete("--shift-offsets", code=REFUSED)
+    assert codes(refused) == ["missing-permission"] and group in refused["message"]
+    assert (rough.ends(), rough.position(group).offset) == ([10], 29)
+
+    log_in(rough, issuer, writing, (AclOperation.READ, ResourceType.GROUP))
+    rough.complete("--shift-offsets")
+    assert (rough.ends(), rough.position(group).offset) == ([60], 10)
+
+
+@pytest.mark.long
+def test_permission_that_was_revoked_on_the_standby_does_not_return(secured, unique, tmp_path):
+    def change_acl(cluster, action):
+        subprocess.run([harness.heliograph_binary(), "kafka-acls", action, "--force",
+                        "--bootstrap-server", cluster.bootstrap, "--allow-principal", "User:gone",
+                        "--operation", "Read", "--topic", trip.topic], check=True, timeout=60)
+
+    secured.restart()
+    settings = {key: secured.overrides[key] for key in ("authorizer.class.name", "super.users")}
+    with (harness.Heliograph(1, settings) as standby,
+          contextlib.closing(RoundTrip(secured, standby, unique("back"), tmp_path)) as trip):
+        change_acl(secured, "--add")
+        trip.fail_over(settings={"mirror.acl.include": "*"})
+        trip.write(standby, 5)
+        change_acl(standby, "--remove")
+
+        refused = trip.complete(code=REFUSED)
+        assert codes(refused) == ["differences-stay"] and trip.ends() == [10]
+        (difference,) = refused["changes"]["acls"]
+        assert "Only Kafka has the ACL ALLOW User:gone" in difference
+        change_acl(secured, "--remove")
+        trip.complete()
+        trip.assert_equal()
 
 
 @pytest.mark.long

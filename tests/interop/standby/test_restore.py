@@ -490,7 +490,8 @@ def test_failback_fills_the_empty_topics_of_a_kafka_with_the_old_cluster_id(trip
     # The topic keeps its own setting, and gets the partition that it lacks.
     expected["settings"] = {"retention.ms": str(60 * DAY_MS)}
     harness.create_topic(trip.kafka, trip.topic, 1, **expected["settings"])
-    assert "retention.ms" in trip.run("failback", *PROMPTLY)["text"]
+    assert "retention.ms" in trip.run("failback", *PROMPTLY, code=REFUSED)["text"]
+    trip.run("failback", *PROMPTLY, "--differences", "settings=kafka")
     harness.eventually(lambda: own_settings(trip.standby, trip.topic) == expected["settings"])
     assert ShareGroup(trip.kafka, trip.topic, trip.topic).start() == 25
     trip.assert_restored(expected)
