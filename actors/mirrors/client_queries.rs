@@ -27,14 +27,27 @@ pub(crate) async fn context(
     mirrors: &RunningMirrors,
     mirror: &str,
 ) -> Result<MirrorContext, Error> {
+    if let Some(handle) = mirrors.get(mirror)
+        && !host.image().is_mirror_held(mirror)
+        && handle.shared().unreachable_since().is_some()
+    {
+        handle.probe_soon();
+        return Err(Problem::SourceUnreachable.into());
+    }
+    context_despite_outage(host, mirrors, mirror).await
+}
+
+/// Like [`context`], but also for a source that was down at the last attempt. It may have returned
+/// since, so the client connects at once.
+pub(super) async fn context_despite_outage(
+    host: &Arc<Host>,
+    mirrors: &RunningMirrors,
+    mirror: &str,
+) -> Result<MirrorContext, Error> {
     let running = mirrors.get(mirror).filter(|_| !host.image().is_mirror_held(mirror));
     let handle = running.ok_or(Problem::NotRunning)?;
     let shared = Arc::clone(handle.shared());
 
-    if shared.unreachable_since().is_some() {
-        handle.probe_soon();
-        return Err(Problem::SourceUnreachable.into());
-    }
     // Clients must not multiply the attempts of a login that the source refuses.
     if let Some(reason) = shared.refusal.load_full() {
         return Err(mirror::SourceError::Other { reason: reason.to_string() }.into());

@@ -22,6 +22,9 @@ use crate::host::Host;
 /// How long a client waits for the source's answer, and then again for the start of its topics.
 const SOURCE_WAIT: Duration = Duration::from_secs(5);
 
+/// How long a client waits for a source that was down at the last attempt.
+const RETURN_WAIT: Duration = Duration::from_secs(2);
+
 /// The pause before the source is asked again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -63,8 +66,9 @@ pub struct SourceTopics {
 }
 
 impl SourceTopics {
-    /// Looks for topics at a mirror's source. If that is known to be unusable, they count as
-    /// missing: this cluster must work without it, and the verdict names a name that is taken.
+    /// Looks for topics at a mirror's source. If that is known to be unusable, and fails once
+    /// more, they count as missing: this cluster must work without it, and the verdict names a
+    /// name that is taken.
     pub async fn find(
         host: &Arc<Host>,
         mirrors: &RunningMirrors,
@@ -77,24 +81,31 @@ impl SourceTopics {
         let mut topics = SourceTopics::default();
         topics.undecided.extend(names.iter().cloned());
 
+        let is_known_unusable = || {
+            host.image().is_mirror_held(mirror)
+                || mirrors.get(mirror).is_some_and(|handle| !handle.shared().is_source_usable())
+        };
         let deadline = Instant::now() + SOURCE_WAIT;
         while !topics.undecided.is_empty() && Instant::now() < deadline {
+            let was_unusable = is_known_unusable();
+            let limit = if was_unusable { Instant::now() + RETURN_WAIT } else { deadline };
             let attempt = Box::pin(scan_source(host, mirrors, mirror, &names));
-            let mut is_other_cluster = false;
-            match timeout_at(deadline, attempt).await {
-                Ok(Ok((context, scan))) => topics.add(context, scan),
-                Ok(Err(Error::Problem(Problem::ClusterChanged { .. }))) => is_other_cluster = true,
+            let is_unusable = match timeout_at(limit, attempt).await {
+                Ok(Ok((context, scan))) => {
+                    topics.add(context, scan);
+                    false
+                }
+                Ok(Err(Error::Problem(Problem::ClusterChanged { .. }))) => true,
                 // A broker that fetches nothing learns of an outage only from a probe.
                 Ok(Err(_)) | Err(_) => {
                     if let Some(handle) = mirrors.get(mirror) {
                         drop(handle.probe_source(RETRY_PAUSE).await);
                     }
+                    // A first failure may only show that an old connection has broken.
+                    (was_unusable || Instant::now() >= deadline) && is_known_unusable()
                 }
-            }
+            };
 
-            let is_unusable = is_other_cluster
-                || host.image().is_mirror_held(mirror)
-                || mirrors.get(mirror).is_some_and(|handle| !handle.shared().is_source_usable());
             if is_unusable {
                 topics.undecided.clear();
             } else if !topics.undecided.is_empty() {
@@ -132,7 +143,7 @@ async fn scan_source(
     mirror: &str,
     names: &[TopicName],
 ) -> Result<(MirrorContext, MetadataScan), Error> {
-    let context = client_queries::context(host, mirrors, mirror).await?;
+    let context = client_queries::context_despite_outage(host, mirrors, mirror).await?;
     let scan = source::scan(&context.client, Some(names), SOURCE_WAIT).await?;
     check_cluster(host, mirror, scan.cluster_id.as_deref())?;
     Ok((context, scan))
