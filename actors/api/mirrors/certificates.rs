@@ -79,7 +79,17 @@ async fn query_peer(host: &Host, node: NodeId, mirror_names: Vec<String>) -> Vec
     let has_reported =
         mirror_names.iter().all(|mirror| reports.lock().contains_key(&(node, mirror.clone())));
     let timeout = if has_reported { RENEWAL_TIMEOUT } else { FIRST_TIMEOUT };
+    request_report(host, node, mirror_names, timeout).await
+}
 
+/// What another broker knows about mirrors apart from their partitions: its expiring certificates,
+/// and the topics that it has refused to create. Empty if it does not respond.
+pub(super) async fn request_report(
+    host: &Host,
+    node: NodeId,
+    mirror_names: Vec<String>,
+    timeout: Duration,
+) -> Vec<DescribedMirror> {
     let request = DescribeMirrorDetailsRequest {
         mirror_names,
         led_here: true,

@@ -9,16 +9,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mirror::names::name_fault;
-use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, TopicName};
 use protocol::messages::create_topics_response::CreatableTopicResult;
-use protocol::messages::{
-    CreateTopicsRequest, DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse,
-};
+use protocol::messages::{CreateTopicsRequest, DescribeMirrorDetailsResponse};
 use raft::{Listing, MetadataImage, MirrorName, Site};
 
-use crate::host::peers::Plane;
+use super::certificates;
 use crate::mirrors::client_queries;
 use crate::mirrors::reserved_names::{ReservedNames, SourceTopics};
 use crate::request::broker::Broker;
@@ -101,18 +98,9 @@ fn of_this_broker(broker: &Broker, mirror: &str) -> Vec<String> {
 }
 
 async fn of_peer(broker: &Broker, node: NodeId, mirror: &str) -> Vec<String> {
-    let request = Request::from(DescribeMirrorDetailsRequest {
-        mirror_names: vec![mirror.to_owned()],
-        led_here: true,
-        only_certificates: true,
-        ..DescribeMirrorDetailsRequest::default()
-    });
-    match broker.host.peers.link(node, Plane::Data).call(request, BROKER_TIMEOUT).await {
-        Ok(Response::DescribeMirrorDetails(response)) => {
-            response.mirrors.into_iter().flat_map(|mirror| mirror.reserved_topics).collect()
-        }
-        Ok(_) | Err(_) => Vec::new(),
-    }
+    let mirrors = vec![mirror.to_owned()];
+    let report = certificates::request_report(&broker.host, node, mirrors, BROKER_TIMEOUT).await;
+    report.into_iter().flat_map(|mirror| mirror.reserved_topics).collect()
 }
 
 /// Takes the topics that a mirror's source has, or may have, out of a request, and returns their
