@@ -1,9 +1,12 @@
 //! The verdict is true both ways. At READY, the copy catches up and a drain succeeds. With a
 //! healthy source and nothing left to decide, the mirror becomes READY and claims no loss.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use mirror::MirroringState::{Mirroring, Paused, Pausing};
+use mirror::problem::Problem;
+use tokio::time::Instant;
 
 use super::{Pairing, Promise, Rest, Violation, is_ready, pairings};
 use crate::lifecycle::command_line::CommandLine;
@@ -22,12 +25,18 @@ const LOSSES: [&str; 6] = [
     "topics-deleted",
 ];
 
+/// A verdict reports a commit that the source has refused for 30 seconds. This has a margin for
+/// one that was still on its way when its client gave up.
+const CONFLICT_REPORTED_FOR: Duration = Duration::from_secs(35);
+
 #[derive(Default)]
 pub struct TrueVerdict {
     /// The mirrors that were READY in the last step.
     ready: BTreeSet<Cluster>,
     /// The clusters on which a group's offset may have been lowered.
     rewound: BTreeSet<Cluster>,
+    /// When each cluster last forwarded a commit of a group that also runs at its source.
+    conflicts: BTreeMap<Cluster, Instant>,
 }
 
 impl Promise for TrueVerdict {
@@ -36,6 +45,7 @@ impl Promise for TrueVerdict {
         {
             self.rewound.extend([cluster, cluster.source()]);
         }
+        self.note_conflict(event, ledger);
         let was_ready = std::mem::take(&mut self.ready);
         let mut violations = Vec::new();
         if let Outcome::Checked(reports) = event.outcome {
@@ -88,7 +98,11 @@ impl Promise for TrueVerdict {
                 || has_nothing_to_decide(cluster, rest.view, ledger);
             if is_decided && ledger.faults.is_healthy(cluster) && !rest.is_ready(cluster) {
                 let readiness = &report.readiness;
-                let blocker = readiness.blockers().next();
+                let blocker =
+                    readiness.blockers().find(|found| !self.is_due(cluster, &found.problem));
+                if blocker.is_none() && readiness.blockers().next().is_some() {
+                    continue;
+                }
                 let cause = blocker.map_or(readiness.verdict.name(), |found| found.problem.code());
                 let details = format!("the mirror on {cluster} stays {readiness:?}");
                 let details = blocker.map_or(details, |found| format!("on {cluster}: {found}"));
@@ -100,6 +114,29 @@ impl Promise for TrueVerdict {
 }
 
 impl TrueVerdict {
+    fn note_conflict(&mut self, event: &Event<'_>, ledger: &Ledger) {
+        let Some((cluster, consumption)) = event.consumption() else { return };
+        let keeper = event.keeper_of(cluster, consumption);
+        // A damaged disk can bring back a member that has left.
+        let may_have_member = ledger.members.iter().any(|(other, _)| *other == keeper)
+            || ledger.damaged.contains(&keeper);
+        if keeper != cluster
+            && consumption.group == Group::Billing
+            && consumption.answer.is_retriable()
+            && may_have_member
+        {
+            self.conflicts.insert(cluster, Instant::now());
+        }
+    }
+
+    /// Whether the blocker is about a group that the history has just run on both clusters. That
+    /// is for the operator to decide.
+    fn is_due(&self, cluster: Cluster, problem: &Problem) -> bool {
+        let conflict = self.conflicts.get(&cluster);
+        matches!(problem, Problem::CommitsConflict { .. })
+            && conflict.is_some_and(|time| time.elapsed() < CONFLICT_REPORTED_FOR)
+    }
+
     fn check_claims(
         &self,
         cluster: Cluster,
