@@ -45,11 +45,35 @@ impl<'a> Event<'a> {
 
     /// The cluster that has the last word on a commit that was sent to `cluster`.
     pub fn keeper_of(&self, cluster: Cluster, consumption: &Consumption) -> Cluster {
-        let view = self.before.get(cluster, consumption.partition);
-        let is_forwarded = view.is_some_and(|view| view.is_copy())
-            && self.before.forwards(cluster)
-            && !self.before.excludes_group(cluster, consumption.group);
+        let Consumption { group, partition, offset, answer, .. } = *consumption;
+        // The offsets in a topic that the source has lost stay on the standby.
+        let forwards = |view: &Observation| {
+            view.get(cluster, partition).is_some_and(|copy| copy.is_copy() && !copy.has_loss)
+                && view.forwards(cluster)
+                && !view.excludes_group(cluster, group)
+        };
+        let is_forwarded = if forwards(self.before) == forwards(self.after) {
+            forwards(self.before)
+        } else {
+            // The commit has met a change of the owner, so either cluster may have taken it.
+            let original = self.after.get(cluster.source(), partition);
+            answer != ErrorCode::None
+                || original.is_some_and(|view| view.offsets.get(&group) == Some(&offset))
+        };
         if is_forwarded { cluster.source() } else { cluster }
+    }
+
+    /// Whether a commit was forwarded for records that the source has lost, before their copy has
+    /// noticed that. The group is then like one of the source's own, whose offset has survived.
+    pub fn forwards_unnoticed_loss(&self, cluster: Cluster, consumption: &Consumption) -> bool {
+        let view = |cluster| self.before.get(cluster, consumption.partition);
+        let Some((copy, original)) = view(cluster).zip(view(cluster.source())) else {
+            return false;
+        };
+        let lost_from = copy.log.first_conflict(&original.log).unwrap_or(original.log.end);
+        self.keeper_of(cluster, consumption) != cluster
+            && lost_from < consumption.offset
+            && !copy.is(MirroringState::Failed)
     }
 }
 
@@ -373,10 +397,13 @@ impl Ledger {
         let Consumption { group, partition, answer, .. } = *consumption;
         let keeper = event.keeper_of(cluster, consumption);
         if answer == ErrorCode::None {
-            self.last_commit.insert((group, partition), Some(keeper));
+            let is_valid = !event.forwards_unnoticed_loss(cluster, consumption);
+            self.last_commit.insert((group, partition), is_valid.then_some(keeper));
             self.has_committed.insert(cluster);
-            let is_copy =
-                event.before.get(keeper, partition).is_some_and(|view| !view.is_writable());
+            // No commit in a copy moves a group to a cluster that forwards.
+            let is_copy = event.before.get(keeper, partition).is_some_and(|view| {
+                !(view.is_writable() || (view.is_copy() && event.before.forwards(keeper)))
+            });
             if is_copy || event.before.excludes_group(keeper, group) {
                 self.moved_groups.insert((keeper, group));
             }

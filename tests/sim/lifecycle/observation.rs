@@ -49,6 +49,8 @@ pub struct PartitionView {
     /// What the mirror describes; `None` if it lacks the partition.
     pub state: Option<MirroringState>,
     pub reason: Option<Problem>,
+    /// Whether the mirror has recorded a loss of the source in this topic, or is restoring it.
+    pub has_loss: bool,
     pub lag: Option<i64>,
     /// The end, if ListOffsets has answered it. A new leader may not know it yet.
     pub listed_end: Option<i64>,

@@ -111,6 +111,12 @@ impl Positions {
             self.finished.entry(group).or_default().extend(&consumption.finished);
         }
         let keeper = event.keeper_of(cluster, consumption);
+        if event.forwards_unnoticed_loss(cluster, consumption)
+            && let Some(original) = event.after.get(keeper, partition)
+        {
+            let passed = original.log.records.range(..offset).map(|(_, record)| record.id);
+            self.finished.entry(group).or_default().extend(passed);
+        }
         if answer != ErrorCode::None {
             // A commit that has timed out may still take effect.
             if answer.is_retriable() && answer != ErrorCode::CoordinatorLoadInProgress

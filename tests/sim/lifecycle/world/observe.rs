@@ -1,5 +1,5 @@
 //! Looks at a cluster with the requests of clients and operators. Only the logs are read directly,
-//! because a client cannot read a follower's.
+//! because a client cannot read a follower's, and the moment at which a loss is recorded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -85,6 +85,7 @@ async fn try_cluster(venue: &Venue) -> anyhow::Result<ClusterView> {
             offsets: offsets.collect(),
             state: row.map(state),
             reason: row.and_then(|row| row.reason.clone()),
+            has_loss: has_loss(venue, topic),
             lag: row.and_then(|row| row.lag),
             listed_end: ends.get(&id).copied(),
             log,
@@ -122,6 +123,13 @@ async fn denied_topics(
         denied.insert(*user, topics);
     }
     Ok(denied)
+}
+
+fn has_loss(venue: &Venue, topic: &TopicDescription) -> bool {
+    venue.brokers().iter().any(|broker| {
+        let image = broker.host.image();
+        image.mirrors.loss(topic.id).is_some() || !image.policy(topic.id).may_follow_source
+    })
 }
 
 fn state(row: &PartitionRow) -> MirroringState {

@@ -109,6 +109,7 @@ mod tests {
             offsets: [].into(),
             state,
             reason: None,
+            has_loss: false,
             lag: None,
             listed_end: None,
             log: Log { start: 0, stable_end: end.into(), end: end.into(), records },
