@@ -45,16 +45,6 @@ impl Located {
     }
 }
 
-/// Whether the logs of these partitions have been compared with the source's, and are copies.
-pub(in crate::mirrors) async fn are_copies(
-    context: &MirrorContext,
-    ids: &[TopicIdPartition],
-) -> bool {
-    let wanted = ids.iter().map(|id| (*id, Vec::new())).collect();
-    let copies = locate_offsets(context, wanted).await.copies;
-    ids.iter().all(|id| copies.contains_key(id))
-}
-
 /// Locates [`START`] and [`END`] in all partitions of the active topics.
 pub(in crate::mirrors) async fn log_bounds(context: &MirrorContext) -> Located {
     let image = context.host.image();

@@ -3,6 +3,7 @@
 pub(crate) mod changelogs;
 mod changes;
 pub(in crate::mirrors) mod lanes;
+mod local_logs;
 mod reads;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -19,15 +19,12 @@ use uuid::Uuid;
 
 use super::SourceGroup;
 use crate::limits::log_limit::Shortened;
-use crate::mirrors::locate;
 
 impl SourceGroup<'_> {
     /// The source gets no member, because the group is here, and no leader epochs.
     pub(super) async fn commit(&self, positions: &Positions) -> OffsetResult {
-        if !self.has_only_copied_records(positions).await {
-            return Err(OffsetFailure::Refused(OffsetFailure::RETRY));
-        }
-        let request = self.commit_request(positions);
+        let forwardable = Box::pin(self.forwardable(positions)).await?;
+        let request = self.commit_request(&forwardable);
         let host = &self.context.host;
         host.standby.forwarded_ids.groups.add(self.group_id);
         let response = self.call(|_| request.clone().into(), first_error).await;
@@ -64,29 +61,6 @@ impl SourceGroup<'_> {
         });
         let group_id = self.group_id.to_owned();
         OffsetCommitRequest { group_id, topics: topics.collect(), ..Default::default() }
-    }
-
-    /// A log that was writable keeps its own records after a start, until it has been compared
-    /// with the source's. An offset in those would make the group skip the source's records.
-    async fn has_only_copied_records(&self, positions: &Positions) -> bool {
-        let in_doubt: Vec<_> =
-            positions.keys().copied().filter(|id| self.may_have_own_records(*id)).collect();
-        in_doubt.is_empty() || Box::pin(locate::ends::are_copies(&self.context, &in_doubt)).await
-    }
-
-    /// Whether the image leaves open that a partition's log still has records that were written
-    /// here.
-    fn may_have_own_records(&self, id: TopicIdPartition) -> bool {
-        let Some(topic) = self.image.topics.by_id(id.topic_id) else { return false };
-        let Some(partition) = self.image.topics.partition(id) else { return false };
-        let was_writable = topic.adopted_after_start() || partition.stop.last().is_some();
-        // The leader of a paused partition does not report whether it has a copy.
-        let is_paused_copy =
-            !topic.is_active_in(self.context.mirror()) && partition.history.has_copied_offsets;
-        self.topics.contains(&topic.id)
-            && was_writable
-            && !partition.history.is_swapped
-            && !is_paused_copy
     }
 
     /// The client's code for the source's. An error about membership would make the client rejoin

@@ -1,0 +1,83 @@
+//! Keeps a commit from the source if the log here has records that the source lacks. The source
+//! gives their offsets to other records, which the group would skip.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use coordinator::standby::offset_call::{OffsetFailure, Positions};
+use protocol::ids::{TopicId, TopicIdPartition};
+use tokio::time::timeout;
+
+use super::{SourceGroup, TIMEOUT};
+use crate::mirrors::locate::{self, Located};
+use crate::mirrors::source;
+
+/// How long a commit waits for the leaders of logs that were always copies. It must not fail only
+/// because one of them is down.
+const LEADER_WAIT: Duration = Duration::from_millis(250);
+
+const RETRY: OffsetFailure = OffsetFailure::Refused(OffsetFailure::RETRY);
+
+impl SourceGroup<'_> {
+    /// The positions that mean the same at the source. A log that was writable keeps its own
+    /// records after a start, until it has been compared with the source's. A topic in which the
+    /// source has lost records waits until that loss is recorded or resolved.
+    ///
+    /// # Errors
+    /// There are none, or a log is still being compared.
+    pub(super) async fn forwardable(
+        &self,
+        positions: &Positions,
+    ) -> Result<Positions, OffsetFailure> {
+        let ids = positions.keys().copied().filter(|id| self.topics.contains(&id.topic_id));
+        let in_doubt: Vec<_> = ids.clone().filter(|id| self.may_have_own_records(*id)).collect();
+        let wait = if in_doubt.is_empty() { LEADER_WAIT } else { TIMEOUT };
+        let wanted = ids.map(|id| (id, Vec::new())).collect();
+        let locating = Box::pin(locate::locate_offsets(&self.context, wanted));
+        let logs = timeout(wait, locating).await.unwrap_or_default();
+        if logs.may_have_lost_records || in_doubt.iter().any(|id| !logs.copies.contains_key(id)) {
+            return Err(RETRY);
+        }
+
+        let mut lost = Box::pin(self.recreated_topics(&logs)).await?;
+        lost.extend(logs.with_lost_records);
+        let mut forwardable = positions.clone();
+        forwardable
+            .retain(|id, _| self.topics.contains(&id.topic_id) && !lost.contains(&id.topic_id));
+        if forwardable.is_empty() && !lost.is_empty() { Err(RETRY) } else { Ok(forwardable) }
+    }
+
+    /// The failed topics whose names belong to new topics at the source. Older versions of
+    /// OffsetCommit have no topic ids, so the source would not refuse them.
+    async fn recreated_topics(&self, logs: &Located) -> Result<BTreeSet<TopicId>, OffsetFailure> {
+        let halted: BTreeSet<_> = logs.halted_starts.keys().map(|id| id.topic_id).collect();
+        let topics = halted.into_iter().filter_map(|id| self.image.topics.by_id(id));
+        let names: Vec<_> = topics.map(|topic| topic.name.clone()).collect();
+        if names.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+
+        let scan = source::scan(&self.context.client, Some(&names), TIMEOUT).await;
+        let listing = scan.map_err(|_| OffsetFailure::Unreachable)?.listing();
+        let recreated = listing.topics.iter().filter_map(|(name, listed)| {
+            let id = self.image.topics.id_of(name)?;
+            (!self.image.may_be_same_topic(id, listed.topic_id)).then_some(id)
+        });
+        Ok(recreated.collect())
+    }
+
+    /// Whether the image leaves open that a partition's log still has records that were written
+    /// here.
+    fn may_have_own_records(&self, id: TopicIdPartition) -> bool {
+        let Some(topic) = self.image.topics.by_id(id.topic_id) else { return false };
+        let Some(partition) = self.image.topics.partition(id) else { return false };
+        let was_writable = topic.adopted_after_start() || partition.stop.last().is_some();
+        // The leader of a paused partition does not report whether it has a copy.
+        let is_paused_copy =
+            !topic.is_active_in(self.context.mirror()) && partition.history.has_copied_offsets;
+        self.topics.contains(&topic.id)
+            && was_writable
+            && !partition.history.is_swapped
+            && !is_paused_copy
+    }
+}
