@@ -26,7 +26,7 @@ mod security;
 mod syntax;
 mod topic;
 
-pub use broker::authorizer::{AuthorizerConfig, STANDARD_AUTHORIZER};
+pub use broker::authorizer::{AuthorizerConfig, PLACEHOLDER_PRINCIPAL, STANDARD_AUTHORIZER};
 pub use broker::bounded::GroupTimingSettings;
 pub use broker::chaos::ChaosConfig;
 pub use broker::cleaner::CleanerConfig;

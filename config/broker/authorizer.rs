@@ -9,6 +9,9 @@ use crate::schema::{SettingKey, SettingKind};
 /// The value of `authorizer.class.name` that turns ACLs on.
 pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
+/// The user of the ACL with which a mirror keeps a copy closed that has no other ACL left.
+pub const PLACEHOLDER_PRINCIPAL: &str = "User:heliograph-nobody";
+
 pub(super) const KEYS: &[SettingKey] = &[
     SettingKey::new(
         "allow.everyone.if.no.acl.found",

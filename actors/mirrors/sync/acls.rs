@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use mirror::problem::Problem;
 use mirror::sync_step::SyncStep;
 use protocol::error_code::ErrorCode;
+use protocol::ids::TopicName;
 use protocol::messages::record_mirror_acls_request::SourceAcl;
 use protocol::messages::{DescribeAclsRequest, DescribeAclsResponse, RecordMirrorAclsRequest};
 use raft::MetadataImage;
@@ -18,7 +19,7 @@ use crate::mirrors::context::{CALL_TIMEOUT, MirrorContext};
 use crate::mirrors::error::Error;
 use crate::mirrors::guard::{self, ChangePermit};
 use crate::mirrors::offsets::owners;
-use crate::mirrors::source::SOURCE_TIMEOUT;
+use crate::mirrors::source::{self, SOURCE_TIMEOUT};
 use crate::mirrors::sync_status::StepResult;
 
 /// In a filter, the number that matches every value.
@@ -108,6 +109,7 @@ async fn copy(context: &MirrorContext, before: &MetadataImage, waiting: NewTopic
         ..RecordMirrorAclsRequest::default()
     };
     let spared = Box::pin(spare_moved_groups(context, &theirs, &mut request)).await;
+    let closing = Box::pin(keep_copies_closed(context, &theirs, &mut request)).await?;
 
     // Most syncs find no difference, and need not occupy the controller.
     let mut after = MetadataImage::clone(&host.image());
@@ -122,7 +124,8 @@ async fn copy(context: &MirrorContext, before: &MetadataImage, waiting: NewTopic
 
     let theirs: BTreeSet<_> =
         after.with_denials_divided(mirror, theirs.into_iter().collect()).into_iter().collect();
-    let kept = after.acls.copied_by(mirror).filter(|acl| !theirs.contains(*acl)).count();
+    let kept = after.acls.copied_by(mirror).filter(|acl| !theirs.contains(*acl));
+    let kept = kept.filter(|acl| !closing.contains(*acl)).count();
     let missing = after.count_missing_denials(mirror, &theirs, &omitted);
     let selected_denials = theirs.iter().filter(|acl| {
         acl.permission == Permission::Deny && acl.resource_type == ResourceType::Topic
@@ -135,6 +138,38 @@ async fn copy(context: &MirrorContext, before: &MetadataImage, waiting: NewTopic
         (kept > 0).then_some(Problem::DeletedAclsKept { count: kept }),
     ];
     Ok(Problem::several(notes.into_iter().flatten()))
+}
+
+/// Adds to the request the ACLs without which its deletions would open a copy, and returns them.
+async fn keep_copies_closed(
+    context: &MirrorContext,
+    theirs: &BTreeSet<Acl>,
+    request: &mut RecordMirrorAclsRequest,
+) -> Result<BTreeSet<Acl>, Error> {
+    let host = &context.host;
+    let mut closing = raft::acl::lifted_denials(&host.image(), context.mirror(), theirs);
+    if !closing.is_empty() {
+        // The topics are listed after the ACLs, because both are often deleted together.
+        let names: BTreeSet<_> = closing.iter().map(|acl| acl.name.as_str()).collect();
+        let names: Vec<_> = names.into_iter().map(TopicName::from).collect();
+        let scan = source::scan(&context.client, Some(&names), SOURCE_TIMEOUT).await?;
+        let listing = scan.listing();
+        let image = host.image();
+        closing.retain(|denial| {
+            let name = TopicName::from(denial.name.as_str());
+            let topics = image.topics.id_of(&name).zip(listing.topics.get(&name));
+            topics.is_none_or(|(id, listed)| !image.may_be_same_topic(id, listed.topic_id))
+        });
+        request.acls.extend(closing.iter().cloned().map(SourceAcl::from));
+    }
+
+    let authorizer = host.config.authorizer.as_ref();
+    if authorizer.is_some_and(|authorizer| authorizer.allow_everyone_if_no_acl_found) {
+        let placeholders = raft::acl::placeholders_for(&host.image(), request)?;
+        request.acls.extend(placeholders.iter().cloned().map(SourceAcl::from));
+        closing.extend(placeholders);
+    }
+    Ok(closing)
 }
 
 /// Names in the request the groups that have moved without a command, if their ACLs would change.

@@ -156,6 +156,52 @@ async fn denials_are_copied_with_their_permissions_or_reported() {
     wait_for_report(&destination, "2 denials are on stopped topics").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn copy_stays_closed_when_its_last_copied_acl_is_deleted() {
+    let (source, destination) = clusters("acl-last").await;
+    grant(&source, "a", &[(Topic, Read)]).await;
+    destination.set(MIRROR_CONFIG, MIRROR, INCLUDE, Some("*;*;*;*;User:.")).await;
+    destination.start_mirroring_in(MIRROR, TOPIC).await;
+    wait_for_users(&destination, "a").await;
+
+    delete_acls(&source, "a").await;
+    wait_for_users(&destination, "heliograph-nobody").await;
+    destination.wait_for_syncs(2).await;
+    for user in ["a", "b"] {
+        assert!(!caller(destination.any(), user, false).access().allows(Read, Topic, TOPIC));
+    }
+
+    grant(&source, "b", &[(Topic, Read)]).await;
+    wait_for_users(&destination, "b").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn copy_of_a_deleted_topic_keeps_its_denials_and_stays_closed() {
+    let (source, destination) = clusters("acl-deleted-topic").await;
+    source.create("orders-eu", 1, 1).await;
+    let denial =
+        AclCreation { permission_type: Permission::Deny.code(), ..allow("d", (Topic, Delete)) };
+    source.call(1, CreateAclsRequest { creations: vec![denial] }).await;
+    grant(&source, "a", &[(Topic, Read)]).await;
+    destination.set(MIRROR_CONFIG, MIRROR, INCLUDE, Some("*;*;*;*;User:.")).await;
+    destination.start_mirroring_in(MIRROR, TOPIC).await;
+    destination.start_mirroring_in(MIRROR, "orders-eu").await;
+    destination
+        .wait_for_images("a sync", |image| image.acls.pending_topics(MIRROR).count() == 0)
+        .await;
+
+    let deletion = sample(&source, ApiKey::DeleteTopics, 6);
+    source.call(1, DeleteTopicsRequest::try_from(deletion).unwrap()).await;
+    for user in ["a", "d"] {
+        delete_acls(&source, user).await;
+    }
+
+    wait_for_users(&destination, "d heliograph-nobody").await;
+    let image = destination.any().host.image();
+    assert!(image.acls.has_placeholder("orders-eu"));
+    assert!(!caller(destination.any(), "a", false).access().allows(Read, Topic, TOPIC));
+}
+
 /// The error of a user's fetch from the topic.
 async fn fetch_error(fixture: &Fixture, user: &RequestContext) -> i16 {
     let response = call(user, 17, sample(fixture, ApiKey::Fetch, 17)).await.unwrap();

@@ -186,6 +186,9 @@ impl Comparer<'_> {
         let mut inaccessible =
             without_permission(&topics, missing.iter().chain(self.image.acls.iter()));
         inaccessible.retain(|topic| !self.ignored.matches(topic));
+        if authorizer.allow_everyone_if_no_acl_found {
+            inaccessible.retain(|topic| self.image.acls.has_placeholder(topic));
+        }
         let is_filtered = !self.image.acl_rules(mirror).is_empty();
         if is_filtered {
             missing = self.image.with_denials_divided(mirror, missing);
@@ -219,7 +222,6 @@ impl Comparer<'_> {
             missing_denials: missing_with(Permission::Deny).collect(),
             unapplied_denials: unapplied.iter().map(acl_item).collect(),
             topics_without_acls: inaccessible,
-            allows_by_default: authorizer.allow_everyone_if_no_acl_found,
             is_filtered,
             has_invalid: *invalid > 0,
         }))

@@ -108,7 +108,10 @@ impl AclDifferences {
         let only_at_source: Vec<_> =
             (at_source - on_standby).into_iter().filter(is_of_others).collect();
         let differ = !missing.is_empty() || !only_at_source.is_empty();
-        let needs_consent = differ && at_source.iter().any(is_of_others);
+        // The source may have opened the topic on purpose that a placeholder would close.
+        let closes_topic =
+            missing.iter().any(|acl| acl.principal == config::PLACEHOLDER_PRINCIPAL);
+        let needs_consent = closes_topic || (differ && at_source.iter().any(is_of_others));
         AclDifferences { missing, only_at_source, needs_consent }
     }
 }

@@ -120,10 +120,8 @@ pub struct AclFacts {
     pub missing_denials: Vec<Item>,
     /// The source's denials of reading that are not in force on its copies.
     pub unapplied_denials: Vec<Item>,
-    /// The topics on which no ACL of either cluster allows anything.
+    /// The topics on which no ACL of either cluster allows anything, unless they are open.
     pub topics_without_acls: Vec<String>,
-    /// The destination's `allow.everyone.if.no.acl.found`.
-    pub allows_by_default: bool,
     /// Whether the operator has chosen which ACLs are copied.
     pub is_filtered: bool,
     pub has_invalid: bool,
@@ -267,12 +265,11 @@ fn settings(topics: Vec<TopicSettings>) -> Vec<Finding> {
 
 fn acls(facts: AclFacts) -> Vec<Finding> {
     let filtered = facts.is_filtered;
-    let closed = if facts.allows_by_default { Vec::new() } else { facts.topics_without_acls };
     let faults = [
         Finding::about(Problem::AllowAclsMissing { filtered }, facts.missing_allows),
         Finding::about(Problem::DenialsNotApplied, facts.unapplied_denials),
         Finding::about(Problem::DenyAclsMissing { filtered }, facts.missing_denials),
-        Finding::about_topics(Problem::TopicsWithoutAcls, closed),
+        Finding::about_topics(Problem::TopicsWithoutAcls, facts.topics_without_acls),
         facts.has_invalid.then(|| Problem::AclsInvalid.into()),
     ];
     or_ok(faults, Problem::AclsComplete)
@@ -357,12 +354,8 @@ mod tests {
         let open_source = |allows_by_default, has_acls| {
             Differences::NoSourceAuthorizer(Some(Authorizer { allows_by_default, has_acls }))
         };
-        let without_acls = |allows_by_default| {
-            Differences::Acls(AclFacts {
-                topics_without_acls: vec!["t".into()],
-                allows_by_default,
-                ..AclFacts::default()
-            })
+        let without_acls = |topics_without_acls| {
+            Differences::Acls(AclFacts { topics_without_acls, ..AclFacts::default() })
         };
         for (differences, code, severity) in [
             (missing(true, false), "topic-names-taken", Blocker),
@@ -373,8 +366,8 @@ mod tests {
             (open_source(false, false), "acls-needed", Blocker),
             (open_source(true, false), "acls-needed", Warning),
             (open_source(false, true), "acls-needed", Warning),
-            (without_acls(false), "topics-without-acls", Warning),
-            (without_acls(true), "acls-complete", Ok),
+            (without_acls(vec!["t".into()]), "topics-without-acls", Warning),
+            (without_acls(Vec::new()), "acls-complete", Ok),
             (Differences::Groups(None), "groups-hidden", Blocker),
             (Differences::Users(one()), "users-missing", Blocker),
             (Differences::Quotas { missing: one(), overridden: vec![] }, "quotas-differ", Warning),
