@@ -12,7 +12,8 @@ use crate::lifecycle::promises::{Pairing, Violation, pairings};
 
 #[derive(Default)]
 pub struct Outputs {
-    /// The records that a cluster had when a group first tried to commit an offset there.
+    /// The records that a cluster had when a group first tried to commit an offset there, or a
+    /// higher one. A group that goes back has written the output for that offset already.
     earlier: BTreeMap<(Cluster, Group, Partition, i64), BTreeSet<RecordId>>,
 }
 
@@ -34,9 +35,12 @@ impl Outputs {
         }
         let writable = event.before.on(keeper).filter(|(_, view)| view.is_writable());
         let held = writable.flat_map(|(_, view)| view.log.held());
-        self.earlier
-            .entry((keeper, consumption.group, consumption.partition, consumption.offset))
-            .or_insert_with(|| held.filter(|id| ledger.acknowledged.contains(id)).collect());
+        let key = |offset| (keeper, consumption.group, consumption.partition, offset);
+        let records = match self.earlier.range(key(consumption.offset)..=key(i64::MAX)).next() {
+            Some((_, records)) => records.clone(),
+            None => held.filter(|id| ledger.acknowledged.contains(id)).collect(),
+        };
+        self.earlier.insert(key(consumption.offset), records);
     }
 
     fn check_copy(
