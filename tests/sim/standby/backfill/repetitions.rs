@@ -370,6 +370,19 @@ fn transaction_that_kafka_has_committed_and_deleted_is_not_taken_as_repeated() {
 
 #[test]
 #[ignore = "long: a rare case that needs clusters of its own"]
+fn exact_repetition_under_another_id_needs_a_choice_if_kafka_has_deleted_the_abort() {
+    run(1, Case::default(), async |story| {
+        let source = &story.pair.source;
+        let after_markers = 8;
+        begin(source, ("moved", MOVING.1), &[21, 22], Some(3)).await.end(Commit).await.unwrap();
+        values(source).await;
+        source.delete_records(0, after_markers).await;
+        story.expect_refusal("", "transactions-repeated").await;
+    });
+}
+
+#[test]
+#[ignore = "long: a rare case that needs clusters of its own"]
 fn offset_alone_shows_a_repetition_from_before_the_failover() {
     run(1, Case { is_early: true, has_no_results: true, ..Case::default() }, async |story| {
         story.expect_refusal("", "transactions-repeated").await;

@@ -110,20 +110,40 @@ async fn working_producers(
         .map(|partition| despite_deletions(async move || active_producers(partition).await));
     let mut working: BTreeSet<_> = concurrently(scans).await?.into_iter().flatten().collect();
     for (&producer, advances) in &history.advances {
-        let is_aborted = has_outcome(partitions, producer, CompletedOutcome::Aborted);
+        let is_committed = has_commit_marker(partitions, producer).await?;
         for (reader, &Advance { before, after }) in advances {
             let Some(&Some(offset)) = at_source.get(reader) else { continue };
             if Some(offset) <= before || !is_from_client(partitions, reader, offset) {
                 continue;
             }
-            // The source may have committed the transaction itself, and removed its records since.
-            let may_be_own_offset = !is_aborted && offset == after;
-            if !may_be_own_offset {
+            // A repetition can end at the same offset as the transaction itself.
+            let is_own_offset = is_committed && offset == after;
+            if !is_own_offset {
                 working.insert(producer);
             }
         }
     }
     Ok(working)
+}
+
+/// Whether a marker shows that the source has committed a transaction whose records it has
+/// removed. The markers follow the divergence, and the comparison has reported any abort there.
+async fn has_commit_marker(partitions: &[PartitionPair], producer: i64) -> Result<bool> {
+    if has_outcome(partitions, producer, CompletedOutcome::Aborted) {
+        return Ok(false);
+    }
+    for PartitionPair { source, checkpoint, completed, is_frozen, .. } in partitions {
+        let divergence = checkpoint.start.same_at_source();
+        let were_markers_compared =
+            !is_frozen && checkpoint.restored_from.is_none() && divergence < checkpoint.origin;
+        if completed.contains_key(&producer)
+            && were_markers_compared
+            && source.start().await? <= divergence
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Whether an earlier run has moved groups in a partition of these readers.
