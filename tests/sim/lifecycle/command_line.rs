@@ -62,6 +62,11 @@ impl CommandLine {
         self.does(&["drop"]) || (self.does(&["--start"]) && self.has("--discard-local-records"))
     }
 
+    /// Whether a group that has worked on both clusters is to keep its offsets on Kafka.
+    pub fn prefers_kafkas_offsets(&self) -> bool {
+        self.value("--offsets") == Some("kafka")
+    }
+
     /// Whose state a failback is told to keep, if the clusters differ in this subject.
     pub fn choice(&self, subject: ChangeSubject) -> Option<BackfillCluster> {
         let choices: Choices = self.value("--differences")?.parse().ok()?;

@@ -2,10 +2,12 @@
 //! deleted or given up which, and what is broken. It follows from the steps and the observations.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use mirror::MirroringState;
 use mirror::protection::Verdict;
 use protocol::error_code::ErrorCode;
+use tokio::time::Instant;
 
 use super::command_line::CommandLine;
 use super::names::{Cluster, Group, Partition, Topic};
@@ -16,6 +18,9 @@ use super::quirks::Quirk;
 use super::steps::{HistoryStep, Setup};
 
 type Ids = BTreeSet<RecordId>;
+
+/// `group.consumer.session.timeout.ms`, and some time for a coordinator to load its groups.
+const REVIVED_SESSION: Duration = Duration::from_secs(45 + 15);
 
 /// One step of a history.
 #[derive(Clone, Copy)]
@@ -119,6 +124,9 @@ pub struct Ledger {
     /// Those of them whose member may be back until its session ends, because a damaged disk has
     /// lost its leaving.
     pub revived_members: BTreeSet<(Cluster, Topic)>,
+    /// When those sessions have ended at the latest.
+    revived_until: Option<Instant>,
+    previous_step_end: Option<Instant>,
     /// The clusters on which an operator has changed ACLs.
     pub has_own_acls: BTreeSet<Cluster>,
     pub has_skewed_clock: bool,
@@ -266,6 +274,7 @@ impl Ledger {
     }
 
     pub fn update(&mut self, event: &Event<'_>) {
+        self.note_sessions(event.step);
         if event.is_done() {
             self.faults.update(event.step);
             self.note_deletions(event);
@@ -297,6 +306,28 @@ impl Ledger {
             self.ever_readable.extend(view.log.readable_ids());
         }
         self.note_equal_copies(event);
+    }
+
+    /// Forgets the revived members whose sessions had ended before this step began. A coordinator
+    /// that loads a group begins its sessions again.
+    fn note_sessions(&mut self, step: &HistoryStep) {
+        use HistoryStep::{
+            Disturb, Elect, Kill, Meanwhile, Nemesis, Reassign, ReplaceDisk, Restart, StopNode,
+        };
+
+        let now = Instant::now();
+        if self.previous_step_end.replace(now) > self.revived_until {
+            self.revived_members.clear();
+        }
+
+        let stops_nodes = matches!(step, Kill(..) | Restart(..) | StopNode(..) | ReplaceDisk(..));
+        let moves_leaders = matches!(step, Elect(..) | Reassign(..));
+        let may_do_either = matches!(step, Disturb(..) | Meanwhile(..) | Nemesis(..));
+        let was_down = !self.faults.degraded.is_empty() || !self.faults.outages.is_empty();
+        let is_damage = step.damaged_cluster().is_some();
+        if stops_nodes || moves_leaders || may_do_either || was_down || is_damage {
+            self.revived_until = Some(now + REVIVED_SESSION);
+        }
     }
 
     fn note_deletions(&mut self, event: &Event<'_>) {

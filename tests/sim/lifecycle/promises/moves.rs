@@ -328,7 +328,7 @@ impl Move<'_> {
         let is_moved = ledger.last_commit.get(&(group, self.partition)) == Some(&Some(self.from))
             && !self.before.excludes_group(mirror, group)
             && !ledger.moved_groups.contains(&(mirror, group))
-            && !self.command.has("--offsets");
+            && !self.command.prefers_kafkas_offsets();
         // A failback takes a group back to the records that a late start had let it skip.
         let is_held_back =
             self.is_failback() && found.log.held().any(|id| ledger.left_out.contains(&id));

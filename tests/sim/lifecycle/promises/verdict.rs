@@ -189,7 +189,8 @@ fn can_drain(
 /// session expires, and a drain cannot distinguish it from a running application.
 fn meets_revived_member(cluster: Cluster, result: &CommandResult, ledger: &Ledger) -> bool {
     let printed = format!("{}{}", result.messages, result.json);
-    ledger.damaged.contains(&cluster.source()) && printed.contains("groups with members")
+    ledger.revived_members.iter().any(|(other, _)| *other == cluster.source())
+        && printed.contains("groups with members")
 }
 
 /// Whether a copy has a topic, an offset or a setting that its source no longer has.
