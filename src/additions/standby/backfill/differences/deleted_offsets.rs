@@ -22,12 +22,11 @@ use super::{LogDifference, has_common_history};
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::context::BackfillContext;
 use crate::backfill::error::{Error, Result};
-use crate::backfill::groups::conflicts::{
-    OFFSETS_TOPIC, ReadingGroup, parse_commit, parse_commit_key,
-};
+use crate::backfill::groups::conflicts::{OFFSETS_TOPIC, ReadingGroup, parse_commit_key};
 use crate::backfill::groups::search::{
     GroupsAtSource, PendingOffsets, find_groups, find_groups_at_source, group_patterns,
 };
+use crate::backfill::offsets::SourceOffset;
 use crate::backfill::rereading::despite_deletions;
 use crate::backfill::topics::partition::PartitionPair;
 
@@ -39,7 +38,7 @@ const SHARE_TOPICS_TYPE: [u8; 2] = [0, 15];
 pub struct DeletedOffsets {
     pub group: String,
     pub offsets: BTreeMap<TopicPartition, i64>,
-    /// Whether the standby has had and deleted these, and the group is idle at the source.
+    /// Whether the standby has deleted them, and nothing shows that the source runs the group.
     pub is_certain: bool,
 }
 
@@ -48,8 +47,6 @@ pub struct DeletedOffsets {
 struct Deletions {
     proven: BTreeSet<ReadingGroup>,
     possible: BTreeSet<ReadingGroup>,
-    /// The readers whose offset at the source is one that the standby has had too.
-    unchanged: BTreeSet<ReadingGroup>,
 }
 
 pub(super) async fn find(
@@ -62,18 +59,20 @@ pub(super) async fn find(
         return Ok(Vec::new());
     }
 
+    let readers: BTreeSet<_> = missing.keys().cloned().collect();
     let failovers = partitions.iter().filter_map(|partition| partition.failover.time_ms);
     let failover_ms = failovers.min().unwrap_or(0);
-    let search = async || find_deletions(&context.standby, &missing, failover_ms).await;
-    let Deletions { mut proven, possible, unchanged } = match despite_deletions(search).await {
+    let search = async || find_deletions(&context.standby, &readers, failover_ms).await;
+    let Deletions { mut proven, possible } = match despite_deletions(search).await {
         Err(Error::Client(error)) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
-            Deletions { possible: missing.keys().cloned().collect(), ..Deletions::default() }
+            Deletions { proven: BTreeSet::new(), possible: readers.clone() }
         }
         deletions => deletions?,
     };
     let suspects = &proven | &possible;
     proven.retain(|reader| {
-        unchanged.contains(reader) && !at_source.with_members.contains(&reader.0)
+        !at_source.with_members.contains(&reader.0)
+            && !has_left_common_records(partitions, reader, SourceOffset::new(missing[reader]))
     });
 
     let mut groups = BTreeMap::<String, DeletedOffsets>::new();
@@ -90,6 +89,21 @@ pub(super) async fn find(
         deleted.is_certain &= is_certain;
     }
     Ok(groups.into_values().map(LogDifference::Offsets).collect())
+}
+
+/// Whether a client has committed this offset at the source, beyond the records that the mirror
+/// has copied. A lower offset may be the group's last one before the failover, even if the standby
+/// has never had it.
+fn has_left_common_records(
+    partitions: &[PartitionPair],
+    (group, id): &ReadingGroup,
+    offset: SourceOffset,
+) -> bool {
+    let mut inputs = partitions.iter().filter(|partition| partition.id == *id);
+    inputs.any(|PartitionPair { checkpoint, .. }| {
+        offset > checkpoint.start.same_at_source()
+            && !checkpoint.known_offsets.has_moved(group, offset)
+    })
 }
 
 impl DeletedOffsets {
@@ -148,7 +162,7 @@ async fn only_at_source(
 
 async fn find_deletions(
     standby: &Admin,
-    missing: &BTreeMap<ReadingGroup, i64>,
+    missing: &BTreeSet<ReadingGroup>,
     failover_ms: i64,
 ) -> Result<Deletions> {
     let topic = &match Box::pin(Topic::open(standby.client(), OFFSETS_TOPIC)).await {
@@ -158,12 +172,9 @@ async fn find_deletions(
         topic => topic?,
     };
     let count = i32::try_from(topic.listed_partitions().len())?.max(1);
-    let mut by_log = BTreeMap::<_, BTreeMap<_, _>>::new();
-    for (reader, offset) in missing {
-        by_log
-            .entry(coordinator_of(&reader.0, count).0)
-            .or_default()
-            .insert(reader.clone(), *offset);
+    let mut by_log = BTreeMap::<_, BTreeSet<_>>::new();
+    for reader in missing {
+        by_log.entry(coordinator_of(&reader.0, count).0).or_default().insert(reader.clone());
     }
 
     let searches = by_log.into_iter().map(async |(index, wanted)| {
@@ -177,10 +188,9 @@ async fn find_deletions(
         Ok(search.finish(offsets.end))
     });
     let mut all = Deletions::default();
-    for Deletions { proven, possible, unchanged } in concurrently(searches).await? {
+    for Deletions { proven, possible } in concurrently(searches).await? {
         all.proven.extend(proven);
         all.possible.extend(possible);
-        all.unchanged.extend(unchanged);
     }
     Ok(all)
 }
@@ -188,21 +198,19 @@ async fn find_deletions(
 /// Looks for the tombstones of some offsets in one partition of the standby's offsets topic.
 #[derive(Default)]
 struct DeletionSearch {
-    /// Each with its offset at the source.
-    wanted: BTreeMap<ReadingGroup, i64>,
+    wanted: BTreeSet<ReadingGroup>,
     /// On the standby's clock, like the timestamps in this log.
     failover_ms: i64,
     next_offset: i64,
     /// Whether a record is gone that may have been written since the failover.
     has_recent_hole: bool,
     found: BTreeSet<ReadingGroup>,
-    unchanged: BTreeSet<ReadingGroup>,
     /// The share groups whose topics have changed since the failover.
     changed_shares: BTreeSet<String>,
 }
 
 impl DeletionSearch {
-    fn new(wanted: BTreeMap<ReadingGroup, i64>, failover_ms: i64) -> DeletionSearch {
+    fn new(wanted: BTreeSet<ReadingGroup>, failover_ms: i64) -> DeletionSearch {
         DeletionSearch { wanted, failover_ms, ..DeletionSearch::default() }
     }
 
@@ -212,11 +220,6 @@ impl DeletionSearch {
             let is_recent = record.timestamp.0 >= self.failover_ms;
             self.has_recent_hole |= is_recent && record.offset.0 > self.next_offset;
             self.next_offset = record.offset.0 + 1;
-            if let Some((reader, offset)) = parse_commit(&record)
-                && self.wanted.get(&reader) == Some(&offset)
-            {
-                self.unchanged.insert(reader);
-            }
             let Some(key) = record.key.filter(|_| is_recent && !batch.header.is_control()) else {
                 continue;
             };
@@ -224,7 +227,7 @@ impl DeletionSearch {
                 self.changed_shares.insert(String::from_utf8_lossy(group).into_owned());
             } else if record.value.is_none() {
                 let reader = parse_commit_key(&key);
-                self.found.extend(reader.filter(|reader| self.wanted.contains_key(reader)));
+                self.found.extend(reader.filter(|reader| self.wanted.contains(reader)));
             }
         }
         Ok(())
@@ -232,9 +235,9 @@ impl DeletionSearch {
 
     fn finish(self, end: i64) -> Deletions {
         let has_holes = self.has_recent_hole || self.next_offset < end;
-        let mut possible = &self.wanted.into_keys().collect::<BTreeSet<_>>() - &self.found;
+        let mut possible = &self.wanted - &self.found;
         possible.retain(|(group, _)| has_holes || self.changed_shares.contains(group));
-        Deletions { proven: self.found, possible, unchanged: self.unchanged }
+        Deletions { proven: self.found, possible }
     }
 }
 
@@ -248,7 +251,7 @@ mod tests {
     /// Searches for the group "g" in a log that ends at 3, after a failover at the time 10. A
     /// record is its offset, its time, its group, and whether it is a tombstone.
     fn is_deleted(log: &[(i64, i64, u8, bool)]) -> Option<bool> {
-        let wanted = BTreeMap::from([(("g".to_owned(), TopicPartition::new("t", 0)), 0)]);
+        let wanted = BTreeSet::from([("g".to_owned(), TopicPartition::new("t", 0))]);
         let mut search = DeletionSearch::new(wanted, 10);
         for &(offset, time, group, is_tombstone) in log {
             let key = [&b"\0\x01\0\x01"[..], &[group], b"\0\x01t\0\0\0\0"].concat();
@@ -257,7 +260,7 @@ mod tests {
             batch.append(TimestampMs(time), Some(&key), value, &[]);
             search.read(&batch.build_batch()).unwrap();
         }
-        let Deletions { proven, possible, .. } = search.finish(3);
+        let Deletions { proven, possible } = search.finish(3);
         possible.is_empty().then_some(!proven.is_empty())
     }
 
