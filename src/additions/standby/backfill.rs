@@ -72,6 +72,7 @@ pub(crate) use self::groups::conflicts::OFFSETS_TOPIC;
 use self::groups::lost_offsets::{self, GroupsBeyondEnd};
 pub(crate) use self::groups::search::group_patterns;
 use self::groups::search::{PendingOffsets, find_groups};
+use self::groups::source_offsets::ListedConflicts;
 pub use self::groups::{BackfillGroup, Obstacle};
 use self::groups::{moves, source_offsets};
 pub use self::offsets::{LogOffset, SourceOffset, StandbyOffset};
@@ -214,7 +215,8 @@ impl<'a> Backfill<'a> {
         refusals.extend(Box::pin(repetitions::decide(context, partitions, None)).await?);
         Box::pin(pass::count_all(context, partitions)).await?;
         let round_trip = Box::pin(records::estimate::measure_round_trip(&context.source)).await?;
-        let (mut groups, refusal) = Box::pin(self.choose_offsets(PendingOffsets::Ignore)).await?;
+        let choice = self.compare_offsets(PendingOffsets::Ignore, ListedConflicts::All);
+        let (mut groups, refusal) = Box::pin(choice).await?;
         refusals.extend(refusal);
         let lowering = lost_offsets::preview(&self.context, &self.partitions, &groups);
         let mut against_lowering = Box::pin(lowering).await?;
@@ -241,10 +243,18 @@ impl<'a> Backfill<'a> {
         &mut self,
         pending: PendingOffsets,
     ) -> Result<(Vec<BackfillGroup>, Option<Blocker>)> {
+        Box::pin(self.compare_offsets(pending, ListedConflicts::Undecided)).await
+    }
+
+    async fn compare_offsets(
+        &mut self,
+        pending: PendingOffsets,
+        listed: ListedConflicts,
+    ) -> Result<(Vec<BackfillGroup>, Option<Blocker>)> {
         let Backfill { context, partitions, offset_conflicts, .. } = self;
         let mut groups = find_groups(context, partitions, pending).await?;
-        *offset_conflicts =
-            Box::pin(source_offsets::compare_offsets(context, partitions, &mut groups)).await?;
+        let comparison = source_offsets::compare_offsets(context, partitions, &mut groups, listed);
+        *offset_conflicts = Box::pin(comparison).await?;
         let is_open = context.options.preferred_offsets.is_none() && !offset_conflicts.is_empty();
         Ok((groups, is_open.then(|| OffsetConflict::blocker(offset_conflicts))))
     }

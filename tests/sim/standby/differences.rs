@@ -3,15 +3,18 @@
 use std::time::Duration;
 
 use protocol::batch::BatchBuilder;
+use protocol::control::TransactionEnd;
 use protocol::ids::TopicPartition;
 use protocol::messages::DeleteGroupsRequest;
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::remedies::desk::{self, Desk, Setup, values, write};
+use crate::harness::clients::transactional_producer::Output;
 use crate::harness::mirroring::clients::GROUP;
 use crate::harness::mirroring::operator::TOPIC_RESOURCE;
 use crate::harness::mirroring::site::{TOPIC, retry};
+use crate::harness::mirroring::site_client::{SiteClient, SiteProducer};
 
 const FAILBACK: &str = "failback --quiet-period 1s";
 
@@ -99,20 +102,43 @@ fn setting_that_changes_while_the_applications_stop_needs_a_choice_too() {
 
 #[test]
 fn work_on_both_clusters_is_found_whatever_the_times_of_kafkas_records_and_commits() {
+    // The common records end at 2.
+    for (on_kafka, skipped) in [(1, 2), (2, 2), (3, 1)] {
+        desk::run(Setup::Plain, async |desk| {
+            let kafka = &desk.pair.source;
+            let standby = &desk.pair.standby;
+            fail_over(desk).await;
+            let id = TopicPartition::new(TOPIC, 0);
+            kafka.move_clock(-60_000);
+            kafka.write(&id, BatchBuilder::new(), &[150, 151]).await.unwrap();
+            kafka.commit(0, on_kafka).await;
+            kafka.move_clock(60_000);
+            write(standby, TOPIC, 102).await;
+            standby.commit(0, 2).await;
+
+            let output = desk.standby(&format!("{FAILBACK} --yes")).await;
+            assert_eq!(output.reason(), "groups-worked-on-both", "{}", output.text);
+            assert_eq!(output.json["offsetConflicts"][0]["standby"]["skipped"], skipped);
+        });
+    }
+}
+
+#[test]
+fn group_that_stands_before_kafkas_last_transaction_marker_needs_no_choice() {
     desk::run(Setup::Plain, async |desk| {
         let kafka = &desk.pair.source;
         let standby = &desk.pair.standby;
         fail_over(desk).await;
-        let id = TopicPartition::new(TOPIC, 0);
-        kafka.move_clock(-60_000);
-        kafka.write(&id, BatchBuilder::new(), &[150, 151]).await.unwrap();
+        let mut producer = SiteProducer::start(SiteClient::of(kafka).named("job", GROUP)).await;
+        let output = Output { target: TopicPartition::new(TOPIC, 0), key: None, value: 150 };
+        producer.send(&[output]).await.unwrap();
+        producer.end(TransactionEnd::Commit).await.unwrap();
         kafka.commit(0, 3).await;
-        kafka.move_clock(60_000);
         write(standby, TOPIC, 102).await;
         standby.commit(0, 2).await;
 
-        let output = desk.standby(&format!("{FAILBACK} --yes")).await;
-        assert_eq!(output.reason(), "groups-worked-on-both", "{}", output.text);
+        desk.confirm(FAILBACK).await;
+        assert_eq!(kafka.committed_by(GROUP, 0).await, Some(4));
     });
 }
 
@@ -123,12 +149,28 @@ fn deleted_group_that_has_gone_on_at_kafka_keeps_its_offset_whatever_the_commits
         fail_over(desk).await;
         let deletion = DeleteGroupsRequest { groups_names: vec![GROUP.to_owned()] };
         desk.tool.standby().admin.group(GROUP).call(deletion).await.unwrap();
+        write(kafka, TOPIC, 150).await;
         kafka.move_clock(-60_000);
-        kafka.commit(0, 1).await;
+        kafka.commit(0, 3).await;
         kafka.move_clock(60_000);
 
         let output = desk.standby(&format!("{FAILBACK} --yes --differences standby")).await;
         assert_eq!(output.reason(), "differences-stay", "{}", output.text);
-        assert_eq!(kafka.committed_by(GROUP, 0).await, Some(1));
+        assert_eq!(kafka.committed_by(GROUP, 0).await, Some(3));
+    });
+}
+
+#[test]
+fn deleted_group_whose_last_commit_was_never_copied_is_deleted_on_kafka_if_that_is_chosen() {
+    desk::run(Setup::Plain, async |desk| {
+        let kafka = &desk.pair.source;
+        fail_over(desk).await;
+        kafka.commit(0, 1).await;
+        let deletion = DeleteGroupsRequest { groups_names: vec![GROUP.to_owned()] };
+        desk.tool.standby().admin.group(GROUP).call(deletion).await.unwrap();
+
+        assert_eq!(open_subjects(desk, "").await, json!(["groups"]));
+        desk.confirm(&format!("{FAILBACK} --differences standby")).await;
+        assert_eq!(kafka.committed_by(GROUP, 0).await, None);
     });
 }

@@ -33,7 +33,7 @@ pub struct BackfillReport {
     pub partitions: Vec<PartitionReport>,
     /// Empty if the run ended before it began to move the groups.
     pub groups: Vec<BackfillGroup>,
-    /// Where groups have worked on both clusters since the failover.
+    /// Where groups have worked on both clusters. A real run lists only the undecided ones.
     pub offset_conflicts: Vec<OffsetConflict>,
     pub records_exported: u64,
     /// The round trip to the source that a dry run has measured.
@@ -194,7 +194,7 @@ impl PartitionReport {
     }
 }
 
-/// A partition in which a group has worked on both clusters since the failover.
+/// A partition in which a group has worked on both clusters since its offset was copied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetConflict {
     pub group: String,

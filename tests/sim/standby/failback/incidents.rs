@@ -37,6 +37,12 @@ impl Story {
         if self.follows_loss {
             command = format!("{command} --cluster-id {}", self.cluster_id_of_kafka());
         }
+        // The mirror copies no offset of a forwarded transaction, so the processor seems to have
+        // worked on Kafka, and may skip the records that only Kafka has.
+        let may_ask = self.setup.forwards && !self.applications.ledger.only_on_kafka.is_empty();
+        if may_ask && !self.is_restoring && !options.contains("--offsets") {
+            command.push_str(" --offsets standby");
+        }
         if options.contains("--shift-offsets") {
             self.applications.ledger.offsets = None;
         }

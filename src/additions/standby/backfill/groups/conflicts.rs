@@ -7,11 +7,11 @@ use protocol::ids::TopicPartition;
 use protocol::record::Record;
 
 use crate::backfill::error::Result;
-use crate::backfill::offsets::LogOffset;
+use crate::backfill::offsets::{LogOffset, StandbyOffset};
 use crate::backfill::report::{Cost, OffsetConflict};
 use crate::backfill::rereading::despite_deletions;
 use crate::backfill::rules::choice::OffsetPair;
-use crate::backfill::topics::log::BackfillLog;
+use crate::backfill::topics::log::{BackfillLog, StandbyLog};
 use crate::backfill::topics::partition::PartitionPair;
 
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -42,31 +42,63 @@ pub fn parse_commit(record: &Record) -> Option<(ReadingGroup, i64)> {
     Some((reader, i64::from_be_bytes(*value.get(2..)?.first_chunk()?)))
 }
 
-/// Counts what each choice costs a group in one partition.
+/// Counts what each choice costs a group in one partition. This reads all that the group has read
+/// on the standby since the failover.
 pub async fn describe(partition: &PartitionPair, pair: &OffsetPair<'_>) -> Result<OffsetConflict> {
-    let PartitionPair { id, standby, source, .. } = partition;
-    let &OffsetPair { group, on_standby, at_source, divergence, own_end, .. } = pair;
+    Ok(OffsetConflict {
+        group: pair.group.to_owned(),
+        partition: partition.id.clone(),
+        on_standby: pair.on_standby,
+        at_source: pair.at_source,
+        with_source_offset: Box::pin(cost_of_source_offset(partition, pair)).await?,
+        with_standby_offset: Box::pin(cost_of_standby_offset(partition, pair)).await?,
+    })
+}
+
+async fn cost_of_source_offset(partition: &PartitionPair, pair: &OffsetPair<'_>) -> Result<Cost> {
+    let PartitionPair { standby, source, .. } = partition;
+    let &OffsetPair { on_standby, at_source, divergence, own_end, .. } = pair;
+    let common = count(source, at_source..on_standby.min(divergence).same_at_source()).await?;
     // The next two counts both begin at the first record that was written to the standby: one in
     // the standby's log, the other among the backfilled copies at the source.
     let read_on_standby = count(standby, divergence..on_standby).await?;
     let read_at_source = count(source, own_end..at_source).await?;
-    let common = count(source, at_source..on_standby.min(divergence).same_at_source()).await?;
-    let with_source_offset =
-        Cost { repeated: common + read_on_standby.saturating_sub(read_at_source), skipped: 0 };
-    let with_standby_offset = if count(standby, on_standby..divergence).await? > 0 {
-        Cost { repeated: count(source, on_standby.same_at_source()..at_source).await?, skipped: 0 }
-    } else {
-        let skipped = count(source, at_source.max(divergence.same_at_source())..own_end).await?;
-        Cost { repeated: read_at_source.saturating_sub(read_on_standby), skipped }
-    };
-    Ok(OffsetConflict {
-        group: group.to_owned(),
-        partition: id.clone(),
-        on_standby,
-        at_source,
-        with_source_offset,
-        with_standby_offset,
+    Ok(Cost { repeated: common + read_on_standby.saturating_sub(read_at_source), skipped: 0 })
+}
+
+pub async fn cost_of_standby_offset(
+    partition: &PartitionPair,
+    pair: &OffsetPair<'_>,
+) -> Result<Cost> {
+    let PartitionPair { standby, source, .. } = partition;
+    let &OffsetPair { on_standby, at_source, divergence, own_end, .. } = pair;
+    if Box::pin(may_have_records(standby, on_standby..divergence)).await? {
+        // The group resumes among the common records, so it also gets the source's own.
+        let repeated = count(source, on_standby.same_at_source()..at_source).await?;
+        return Ok(Cost { repeated, skipped: 0 });
+    }
+
+    let skipped = count(source, at_source.max(divergence.same_at_source())..own_end).await?;
+    let mut repeated = count(source, own_end..at_source).await?;
+    if repeated > 0 {
+        repeated = repeated.saturating_sub(count(standby, divergence..on_standby).await?);
+    }
+    Ok(Cost { repeated, skipped })
+}
+
+/// Whether the standby has committed records at these offsets, or has deleted some of the offsets.
+async fn may_have_records(standby: &StandbyLog, offsets: Range<StandbyOffset>) -> Result<bool> {
+    if offsets.is_empty() {
+        return Ok(false);
+    }
+    despite_deletions(async || {
+        if offsets.start < standby.start().await? {
+            return Ok(true);
+        }
+        let mut reader = standby.reader(offsets.clone(), Isolation::Committed);
+        Ok(reader.next().await?.is_some())
     })
+    .await
 }
 
 /// The number of committed records that a log still has at these offsets.

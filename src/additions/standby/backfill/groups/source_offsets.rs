@@ -10,7 +10,7 @@ use crate::backfill::context::BackfillContext;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::backfill::options::BackfillCluster;
-use crate::backfill::report::OffsetConflict;
+use crate::backfill::report::{Cost, OffsetConflict};
 use crate::backfill::rules::choice::{self, GroupFinding, OffsetPair};
 use crate::backfill::topics;
 use crate::backfill::topics::partition::PartitionPair;
@@ -30,7 +30,8 @@ struct Compared<'a> {
     partition: &'a PartitionPair,
     pair: OffsetPair<'a>,
     finding: GroupFinding,
-    has_worked_on_both: bool,
+    /// Whether it has worked on both clusters, and the standby's offset costs it something.
+    is_conflict: bool,
 }
 
 impl BothOffsets {
@@ -59,7 +60,7 @@ impl BothOffsets {
             is_transaction_left_out: checkpoint.repeating_groups.contains(&group.id),
         };
         let finding = choice::compare(&pair, known);
-        let compared = Compared { partition, pair, finding, has_worked_on_both: false };
+        let compared = Compared { partition, pair, finding, is_conflict: false };
         (!topic.is_lost || known.are_offsets_replaced()).then_some(compared)
     }
 
@@ -80,12 +81,21 @@ impl BothOffsets {
     }
 }
 
-/// Marks the offsets to leave alone at the source. Returns the partitions in which groups have
-/// worked on both clusters.
+/// Which conflicts [`compare_offsets`] describes. That reads logs, so it takes its time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ListedConflicts {
+    All,
+    /// None if the operator has chosen a cluster.
+    Undecided,
+}
+
+/// Marks the offsets to leave alone at the source. Returns the partitions in which the choice of a
+/// cluster costs a group something.
 pub async fn compare_offsets(
     context: &BackfillContext<'_>,
     partitions: &mut [PartitionPair],
     groups: &mut [BackfillGroup],
+    listed: ListedConflicts,
 ) -> Result<Vec<OffsetConflict>> {
     let mut groups: Vec<_> = groups.iter_mut().filter(|group| !group.is_local()).collect();
     let reads = groups.iter().map(|group| read_offsets(context, group));
@@ -103,12 +113,11 @@ pub async fn compare_offsets(
                 .collect::<Vec<_>>()
         })
         .collect();
-    Box::pin(find_work_on_both(context, partitions, all.iter_mut().flatten())).await?;
+    Box::pin(find_conflicts(context, partitions, all.iter_mut().flatten())).await?;
     let preferred = context.options.preferred_offsets;
     for ((group, comparison), compared) in groups.iter_mut().zip(&comparisons).zip(&all) {
-        let cluster = |compared: &Compared<'_>| {
-            compared.finding.cluster(compared.has_worked_on_both, preferred)
-        };
+        let cluster =
+            |compared: &Compared<'_>| compared.finding.cluster(compared.is_conflict, preferred);
         if group.obstacle == Some(Obstacle::StaysAtSource) {
             // A missing offset is no reason to move the group. The offset may just have
             // expired, in a topic that the group no longer reads.
@@ -125,9 +134,12 @@ pub async fn compare_offsets(
         }
     }
 
+    if listed == ListedConflicts::Undecided && preferred.is_some() {
+        return Ok(Vec::new());
+    }
     // The plan that leaves a transaction out must say what that costs its groups.
     let on_both = all.iter().flatten().filter(|compared| {
-        compared.has_worked_on_both
+        compared.is_conflict
             || (compared.finding == GroupFinding::MustRepeat
                 && preferred == Some(BackfillCluster::Source))
     });
@@ -139,7 +151,7 @@ pub async fn compare_offsets(
 
 /// Among the offsets that have moved on both clusters, marks those that need the operator's
 /// choice. Without a failover, there are none.
-async fn find_work_on_both<'c, 'p: 'c>(
+async fn find_conflicts<'c, 'p: 'c>(
     context: &BackfillContext<'_>,
     partitions: &[PartitionPair],
     all: impl Iterator<Item = &'c mut Compared<'p>>,
@@ -153,11 +165,16 @@ async fn find_work_on_both<'c, 'p: 'c>(
         return Ok(());
     }
     let starts = Box::pin(context.source_starts(&topics::ids_at_source(partitions))).await?;
-    for compared in moved {
-        let start = starts.get(&compared.partition.id).copied().unwrap_or_default();
-        compared.has_worked_on_both = choice::has_worked_on_both(&compared.pair, start);
-    }
-    Ok(())
+    let checks = moved.into_iter().map(async |compared| {
+        let Compared { partition, pair, is_conflict, .. } = compared;
+        let start = starts.get(&partition.id).copied().unwrap_or_default();
+        if choice::may_skip_or_repeat(pair, start) {
+            let cost = Box::pin(conflicts::cost_of_standby_offset(partition, pair)).await?;
+            *is_conflict = cost != Cost::default();
+        }
+        Ok(())
+    });
+    concurrently(checks).await.map(drop)
 }
 
 async fn read_offsets(

@@ -2,8 +2,8 @@
 //!
 //! A group that has not worked on the standby keeps the source's offset, unless the source has
 //! lost that offset's commit or its records. A group that has worked only on the standby gets the
-//! standby's offset. If it has worked on both, and the standby's offset would give up a part
-//! of its progress at the source, the operator chooses. No rule needs the time of a commit.
+//! standby's offset. If it has worked on both, and would skip or repeat records with the standby's
+//! offset, the operator chooses. No rule needs the time of a commit.
 
 use protocol::offset_origin::OffsetOrigin;
 
@@ -49,7 +49,7 @@ pub enum GroupFinding {
     /// The source had this offset, and now has a lower one. It has lost a commit, unless somebody
     /// has rewound the group on purpose.
     Forgotten(SourceOffset),
-    /// Both clusters have offsets that the other has never had. See [`has_worked_on_both`].
+    /// The offset has changed on both clusters since it was copied. See [`may_skip_or_repeat`].
     MovedOnBoth,
     /// It has gone on from a transaction that is left out. The standby's offset could skip inputs
     /// whose results the source will never get, so no option selects it.
@@ -60,10 +60,10 @@ impl GroupFinding {
     /// The cluster whose offset counts. `preferred` is the operator's choice, if there is one.
     pub fn cluster(
         self,
-        has_worked_on_both: bool,
+        is_conflict: bool,
         preferred: Option<BackfillCluster>,
     ) -> BackfillCluster {
-        let is_open = has_worked_on_both || matches!(self, GroupFinding::Forgotten(_));
+        let is_open = is_conflict || matches!(self, GroupFinding::Forgotten(_));
         match self {
             GroupFinding::IdleOnStandby | GroupFinding::MustRepeat => BackfillCluster::Source,
             GroupFinding::OutdatedAtSource
@@ -90,7 +90,7 @@ fn is_forwarded_transaction(origin: OffsetOrigin) -> bool {
 
 /// Compares a group's offsets. `known` has what earlier runs have found out, and committed.
 pub fn compare(pair: &OffsetPair<'_>, known: &KnownOffsets) -> GroupFinding {
-    let &OffsetPair { group, is_share, on_standby, origin, at_source, divergence, .. } = pair;
+    let &OffsetPair { group, is_share, on_standby, origin, at_source, .. } = pair;
     if pair.is_transaction_left_out && !known.is_lost(at_source) {
         let has_gone_on = is_progress(origin, on_standby.get());
         return if has_gone_on { GroupFinding::MustRepeat } else { GroupFinding::IdleOnStandby };
@@ -122,11 +122,7 @@ pub fn compare(pair: &OffsetPair<'_>, known: &KnownOffsets) -> GroupFinding {
     // offset that Kafka reports does not.
     let copied = SourceOffset::new(origin.copied_offset);
     let is_unchanged = at_source == copied || (is_share && at_source < copied);
-    if is_unchanged || (at_source == on_standby.same_at_source() && on_standby <= divergence) {
-        GroupFinding::OutdatedAtSource
-    } else {
-        GroupFinding::MovedOnBoth
-    }
+    if is_unchanged { GroupFinding::OutdatedAtSource } else { GroupFinding::MovedOnBoth }
 }
 
 /// The offset that the mirror has copied, if the source has fallen back behind it.
@@ -143,10 +139,10 @@ fn forgotten_offset(pair: &OffsetPair<'_>) -> Option<SourceOffset> {
     (pair.read_at_source < copied && !may_be_raised).then_some(copied)
 }
 
-/// For [`GroupFinding::MovedOnBoth`], whether the group's work at the source matters. It does not
-/// if the standby's offset continues it, as after a last commit that the mirror could no longer
-/// copy. `source_start` is where the source's log begins.
-pub fn has_worked_on_both(pair: &OffsetPair<'_>, source_start: SourceOffset) -> bool {
+/// For [`GroupFinding::MovedOnBoth`], whether the standby's offset can cost the group anything.
+/// Only the logs show whether there are records at the offsets in question. `source_start` is
+/// where the source's log begins.
+pub fn may_skip_or_repeat(pair: &OffsetPair<'_>, source_start: SourceOffset) -> bool {
     let &OffsetPair { is_share, on_standby, at_source, divergence, own_end, .. } = pair;
     // A share group's start offset follows the start of the log, even if nobody reads.
     if is_share && at_source <= source_start {
@@ -154,7 +150,7 @@ pub fn has_worked_on_both(pair: &OffsetPair<'_>, source_start: SourceOffset) -> 
     }
     let common_end = divergence.same_at_source();
     let would_rewind = on_standby.same_at_source() < at_source.min(common_end);
-    // It would skip the rest of the source's own records, or repeat backfilled ones.
-    let has_gone_its_own_way = at_source > common_end && at_source != own_end;
-    would_rewind || has_gone_its_own_way
+    let may_skip_own_records = at_source.max(common_end) < own_end;
+    let may_repeat_backfilled = at_source > own_end;
+    would_rewind || may_skip_own_records || may_repeat_backfilled
 }

@@ -4,7 +4,7 @@ use golden::Golden;
 use protocol::ids::TimestampMs;
 use protocol::offset_origin::OffsetOrigin;
 
-use super::choice::{GroupFinding, OffsetPair, compare, has_worked_on_both};
+use super::choice::{GroupFinding, OffsetPair, compare, may_skip_or_repeat};
 use super::lowering::lowered;
 use super::placement::{LogStarts, TranslatedOffset, place};
 use super::resumption::{SwapOffsets, after_swap};
@@ -74,7 +74,7 @@ fn choose(command: &str) -> String {
         }
     }
     let finding = compare(&pair, &known);
-    let on_both = finding == GroupFinding::MovedOnBoth && has_worked_on_both(&pair, source_start);
+    let on_both = finding == GroupFinding::MovedOnBoth && may_skip_or_repeat(&pair, source_start);
     let name = |preferred| match finding.cluster(on_both, preferred) {
         BackfillCluster::Source => "Kafka's",
         BackfillCluster::Standby => "the standby's",
