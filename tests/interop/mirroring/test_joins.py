@@ -184,7 +184,7 @@ def test_member_waits_during_an_outage_and_works_after_the_stop(
 
 
 @pytest.mark.parametrize("library", CONSUMERS)
-def test_members_commit_nothing_after_a_repeated_start_and_work_after_the_next_stop(
+def test_members_wait_after_a_repeated_start_and_work_after_the_next_stop(
         application, source, copy, library, tmp_path):
     shop = application(library, [kind for kind in KINDS[library] if "pattern" not in kind[1]])
     shop.start_mirror()
@@ -198,8 +198,9 @@ def test_members_commit_nothing_after_a_repeated_start_and_work_after_the_next_s
         confluent.produce(source, shop.name, 10)
         shop.cli.wait_state(shop.name, shop.name, "MIRRORING", lag=0)
         # librdkafka fails by itself, because the records' leader epoch is below its last commit's.
-        shop.wait_all(lambda group: group in shop.failed() or journal.requests(
-            copy, api=f"OffsetCommit,{JOINS}", group=group, errors=True, after=before), "an error")
+        shop.wait_all(lambda group: (library == "librdkafka" and group in shop.failed())
+                      or len(journal.requests(copy, api=JOINS, group=group, errors=True,
+                                              after=before)) > 2, "members that wait")
         shop.wait_offset(100)
 
         shop.run("--stop")

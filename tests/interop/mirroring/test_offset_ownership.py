@@ -441,7 +441,10 @@ def test_local_group_keeps_its_offsets_beside_a_namesake_until_it_is_moved(sourc
         assert mirror.move("--start").returncode == 1
         assert mirror.move("--start", "--discard-local-records").returncode == 0
         mirror.wait_offsets({0: 10, 1: 0})
-        assert_code(REFUSED, lambda: commit(trial, TopicPartition(mirror.name, 1, 100)))
+        assert_code(KafkaError.UNKNOWN_MEMBER_ID,
+                    lambda: commit(trial, TopicPartition(mirror.name, 1, 100)))
+        harness.eventually(lambda: trial.poll(0.2) is None and not trial.assignment())
+        assert_waits(trial)
 
 
 def test_paused_mirror_refuses_a_group_that_it_has_not_copied_yet(source, copy, unique):
