@@ -74,6 +74,7 @@ from_lower_layers!(
     crate::error::ActorRefusal,
     raft::Error,
     raft::ReplayError,
+    mirror::acl_rules::Error,
     mirror::patterns::Error,
     AllowanceExceeded
 );

@@ -8,13 +8,13 @@ mod filter;
 mod image;
 mod moved;
 mod requests;
-mod rules;
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
 
+use mirror::acl_rules::AclName;
 use protocol::ids::TopicName;
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +25,9 @@ pub use closed_copies::{lifted_denials, placeholders_for};
 pub use denials::{KeptDenials, MirrorDenial};
 pub use image::{AclCaller, AclsImage};
 pub use moved::MovedResources;
-pub use rules::{ACL_INCLUDE, AclRules};
+
+/// The mirror setting that selects the ACLs to copy.
+pub const ACL_INCLUDE: &str = "mirror.acl.include";
 
 /// The name of the only resource of type [`ResourceType::Cluster`].
 pub const CLUSTER_NAME: &str = "kafka-cluster";
@@ -136,6 +138,19 @@ pub struct Acl {
 }
 
 impl Acl {
+    /// The form in which a mirror selects and compares it.
+    pub fn as_name(&self) -> AclName<'_> {
+        AclName {
+            resource_type: self.resource_type.code(),
+            name: &self.name,
+            pattern_type: self.pattern_type.code(),
+            principal: &self.principal,
+            host: &self.host,
+            operation: self.operation.code(),
+            permission: self.permission.code(),
+        }
+    }
+
     /// An upper bound for its size in a record or a message.
     pub fn encoded_bytes_max(&self) -> usize {
         self.name.len() + self.principal.len() + self.host.len() + 20

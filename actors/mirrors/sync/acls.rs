@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use mirror::acl_rules::AclRules;
 use mirror::problem::Problem;
 use mirror::sync_step::SyncStep;
 use protocol::error_code::ErrorCode;
@@ -11,7 +12,7 @@ use protocol::ids::TopicName;
 use protocol::messages::record_mirror_acls_request::SourceAcl;
 use protocol::messages::{DescribeAclsRequest, DescribeAclsResponse, RecordMirrorAclsRequest};
 use raft::MetadataImage;
-use raft::acl::{Acl, AclRules, Permission, ResourceType};
+use raft::acl::{Acl, Permission, ResourceType};
 
 use super::denials;
 use crate::host::controller_client;
@@ -288,7 +289,7 @@ pub(in crate::mirrors) fn select(
                 permission_type: entry.permission_type,
             };
             match Acl::try_from(&theirs) {
-                Ok(acl) if rules.select(&acl) => {
+                Ok(acl) if rules.select(acl.as_name()) => {
                     bytes += acl.encoded_bytes_max();
                     selected.push(theirs);
                 }

@@ -3,12 +3,13 @@
 //! this cluster could not enforce them, or the source hides them, a start is refused.
 
 use config::ListenerKind;
+use mirror::acl_rules::AclRules;
 use mirror::problem::Problem;
 use mirror::verdict::waivers::{self, is_waived};
 use net::Dialect;
 use protocol::messages::record_mirror_acls_request::DenialChange;
 use protocol::messages::{DescribeAclsRequest, RecordMirrorAclsRequest};
-use raft::acl::{Acl, AclRules, Permission, ResourceType};
+use raft::acl::{Acl, Permission, ResourceType};
 use raft::{MetadataImage, TopicImage};
 
 use super::acls;

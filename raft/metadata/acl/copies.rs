@@ -18,10 +18,9 @@ use protocol::messages::{RecordMirrorAclsRequest, RecordMirrorAclsResponse};
 
 use super::denials::{addition, bounded};
 use super::image::EVERYONE;
-use super::rules::ACL_INCLUDE;
 use super::{
-    Acl, AclCaller, AclsImage, MirrorAcl, MirrorDenial, MovedResources, Operation, Operations,
-    Permission, ResourceType, TopicAwaitsAcls, applies_to_any,
+    ACL_INCLUDE, Acl, AclCaller, AclsImage, MirrorAcl, MirrorDenial, MovedResources, Operation,
+    Operations, Permission, ResourceType, TopicAwaitsAcls, applies_to_any,
 };
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;

@@ -1,5 +1,6 @@
 //! What ACLs allow, and how requests change them.
 
+use mirror::acl_rules::AclRules;
 use proptest::prelude::*;
 use protocol::messages::create_acls_request::AclCreation;
 use protocol::messages::delete_acls_request::DeleteAclsFilter;
@@ -245,22 +246,35 @@ fn mirror_rules_match_each_field_and_bad_ones_are_refused() {
     let parse = |rule: &str| AclRules::parse(&[rule.to_owned()]);
     let one = Acl::try_from(&acl(Allow, DescribeConfigs, "orders-eu")).unwrap();
     for rule in ["*", "topic;orders-.*", "*;*;DescribeConfigs", "TOPIC;;;ALLOW;User:a.*"] {
-        assert!(parse(rule).unwrap().select(&one), "{rule}");
+        assert!(parse(rule).unwrap().select(one.as_name()), "{rule}");
     }
     for rule in ["GROUP", "TOPIC;orders", "*;*;ALL", "*;*;*;DENY", "*;*;*;*;alice"] {
-        assert!(!parse(rule).unwrap().select(&one), "{rule}");
+        assert!(!parse(rule).unwrap().select(one.as_name()), "{rule}");
     }
     for rule in ["", "orders", "CLUSTER_MIRROR", "*;(", "*;*;EAT", "*;*;*;*;*;*;*"] {
-        assert_eq!(parse(rule).unwrap_err().code(), 40, "{rule}");
+        assert!(parse(rule).is_err(), "{rule}");
     }
     let of_mirror = Acl { resource_type: ResourceType::ClusterMirror, ..one };
-    assert!(!parse("*").unwrap().select(&of_mirror));
+    assert!(!parse("*").unwrap().select(of_mirror.as_name()));
+}
+
+#[test]
+fn mirror_rules_know_every_part_of_an_acl_by_its_number() {
+    let one = Acl::try_from(&acl(Allow, Read, "t")).unwrap();
+    let mut all = vec![Acl { permission: Deny, ..one.clone() }];
+    all.extend(Operation::VALUES.iter().map(|&operation| Acl { operation, ..one.clone() }));
+    let types = ResourceType::VALUES.iter().filter(|kind| **kind != ResourceType::ClusterMirror);
+    all.extend(types.map(|&resource_type| Acl { resource_type, ..one.clone() }));
+    for acl in all {
+        let rule = format!("{};t;{};{}", acl.resource_type, acl.operation, acl.permission);
+        assert!(AclRules::parse(&[rule]).unwrap().select(acl.as_name()), "{acl:?}");
+    }
 }
 
 #[test]
 fn mirror_rules_may_use_kafkas_newer_syntax() {
     let one = Acl::try_from(&acl(Allow, DescribeConfigs, "orders-eu")).unwrap();
-    let selects = |rule: &str| AclRules::parse(&[rule.to_owned()]).unwrap().select(&one);
+    let selects = |rule: &str| AclRules::parse(&[rule.to_owned()]).unwrap().select(one.as_name());
     for rule in [".*", "ANY;orders-eu;any;ANY", "GROUP||TOPIC", r"TOPIC;;;;;\*"] {
         assert!(selects(rule), "{rule}");
     }

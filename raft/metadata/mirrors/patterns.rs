@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use config::schema::{Valid, split_list};
+use mirror::acl_rules::AclRules;
 use mirror::patterns::{PatternSet, TopicPatterns, check_possible, ends_discovery};
 
-use crate::metadata::acl::{ACL_INCLUDE, AclRules};
+use crate::metadata::acl::ACL_INCLUDE;
 use crate::metadata::configs::config_changes;
 use crate::metadata::error::Error;
 use crate::metadata::features::{MIRROR_OWNERSHIP_FORMATS, MIRROR_PROTECTION_FORMATS};
@@ -48,7 +49,8 @@ pub(super) fn check_length(patterns: &[String]) -> Result<(), Error> {
 /// They are invalid or too expensive (40).
 pub(crate) fn check_setting(name: &str, value: &str) -> Result<(), Error> {
     if name == ACL_INCLUDE {
-        return AclRules::parse(&split_list(value)).map(|_| ());
+        let parsed = AclRules::parse(&split_list(value)).map(|_| ());
+        return parsed.map_err(|error| Error::InvalidConfig { reason: error.to_string() });
     }
     if !config::mirror_keys().iter().any(|key| key.name == name && key.valid == Valid::Regex) {
         return Ok(());

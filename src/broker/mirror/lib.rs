@@ -25,7 +25,7 @@
 //! | Idempotent Producer: the MIRROR_PID_RESET record | `machine/stopping.rs` |
 //! | FAILED, and `mirror.failed.retry.*` | `machine/failed.rs`, `retry.rs` |
 //! | DescribeMirrors: source offset, destination offset and lag | `describe.rs` |
-//! | Mirror Configuration: the patterns to include and exclude | `patterns.rs` |
+//! | Mirror Configuration: the patterns to include and exclude | `patterns.rs`, `acl_rules.rs` |
 //! | CreateMirror: INVALID_MIRROR_NAME | `names.rs` |
 //!
 //! The machine only decides. It is a part of the leader in `src/broker/replica/`.
@@ -140,6 +140,7 @@
 //! is the number of offsets that had not been copied at the stop.
 
 pub mod acks;
+pub mod acl_rules;
 pub mod availability;
 pub mod bootstrap;
 pub mod deleted_keys;

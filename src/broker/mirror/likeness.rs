@@ -1,12 +1,16 @@
-//! Says whether two clusters are alike for their clients. Whoever has read something of both
-//! clusters describes it, and [`compare`] returns the differences. A drain, a switchover and a
-//! failback end only when none [counts](Difference::counts), or when the operator has chosen.
-//! What only one cluster has is a difference too. [`Exemption`] lists what does not count.
+//! Says whether two clusters have the same topic settings, ACLs and quotas, and offsets for the
+//! same groups. Whoever has read something of both clusters describes it, and [`compare`] returns
+//! the differences. A drain, a switchover and a failback end only when none
+//! [counts](Difference::counts), or when the operator has chosen. What only one cluster has is a
+//! difference too. [`Exemption`] lists what does not count.
 //!
-//! Logs are too large for a description. [`crate::overlap`] compares their records, and
-//! [`crate::key_fate`] their keys.
+//! Logs are not described here. [`crate::overlap`] compares their records, and [`crate::key_fate`]
+//! their keys. A drain and a failback each check topics, partitions and log starts themselves.
+
+pub mod acls;
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use protocol::offset_origin::OffsetOrigin;
 
@@ -91,6 +95,8 @@ impl<N, V> Difference<N, V> {
 pub enum Exemption {
     /// The mirror's settings leave it out.
     Excluded,
+    /// It concerns only topics that do not move.
+    Elsewhere,
     /// Both values are their clusters' defaults, which no mirror copies.
     Defaults,
     /// One cluster does not know the setting, or the destination refuses the value.
@@ -99,7 +105,7 @@ pub enum Exemption {
     Own,
     /// Only the source has changed it, and the clients are returning there.
     Outdated,
-    /// It is an offset that the move copies like any other.
+    /// The move itself copies or deletes it.
     Pending,
 }
 
@@ -111,7 +117,7 @@ pub trait Name: Clone + Ord {
 
     fn is_same(at_source: Self::Value, at_destination: Self::Value) -> bool;
 
-    /// The exemptions that are peculiar to the subject.
+    /// Why a difference under this name does not count.
     fn exemption(&self, selection: &Self::Selection, pair: Pair<Self::Value>)
     -> Option<Exemption>;
 }
@@ -125,7 +131,7 @@ pub struct Pair<V> {
 }
 
 impl<V: Copy> Pair<V> {
-    /// The exemptions that apply to every subject.
+    /// The exemptions that follow from the origin of the destination's value.
     fn exemption(self) -> Option<Exemption> {
         match (self.destination?.origin, self.direction) {
             (Origin::Own, Direction::ToDestination) => Some(Exemption::Own),
@@ -157,7 +163,7 @@ pub fn compare<N: Name>(
         }
 
         let pair = Pair { direction, source, destination };
-        let exemption = name.exemption(selection, pair).or_else(|| pair.exemption());
+        let exemption = name.exemption(selection, pair);
         differences.push(Difference { name: name.clone(), at_source, at_destination, exemption });
     }
     differences.sort_by(|one, other| one.name.cmp(&other.name));
@@ -254,7 +260,7 @@ impl<P: Clone + Ord> Name for OffsetName<'_, P> {
             Direction::ToSource => pair.destination,
         };
         if copied.matches(self.group) {
-            left.map(|_| Exemption::Pending)
+            left.map(|_| Exemption::Pending).or_else(|| pair.exemption())
         } else {
             Some(Exemption::Excluded)
         }
@@ -278,9 +284,25 @@ impl Name for QuotaName<'_> {
         at_source.total_cmp(&at_destination).is_eq()
     }
 
-    fn exemption(&self, included: &PatternSet, _: Pair<f64>) -> Option<Exemption> {
-        let names = self.entity.values().map(Option::as_deref);
-        (!selects_quota(included, names)).then_some(Exemption::Excluded)
+    fn exemption(&self, included: &PatternSet, pair: Pair<f64>) -> Option<Exemption> {
+        let follows_source = pair.destination.is_none_or(|entry| entry.origin == Origin::Copy);
+        if !selects_quota(included, self.entity.values().map(Option::as_deref)) {
+            Some(Exemption::Excluded)
+        } else if follows_source && pair.direction == Direction::ToDestination {
+            Some(Exemption::Pending)
+        } else {
+            pair.exemption()
+        }
+    }
+}
+
+impl fmt::Display for QuotaName<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of", self.key)?;
+        for (kind, name) in self.entity {
+            write!(f, " {kind} {}", name.as_deref().unwrap_or(DEFAULT_ENTITY))?;
+        }
+        Ok(())
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use config::{ListenerKind, LoginCheck, SaslConfig, ScramMechanism, SecurityProtocol};
 use futures_util::future::join_all;
+use mirror::acl_rules::AclRules;
 use mirror::problem::{Item, List, Problem};
 use mirror::verdict::comparison::Comparison;
 use mirror::verdict::differences::{AclFacts, Authorizer, Differences};
@@ -16,8 +17,7 @@ use protocol::messages::{
     DescribeTransactionsRequest, DescribeUserScramCredentialsRequest, ListTransactionsRequest,
 };
 use raft::acl::{
-    Acl, AclRules, MovedResources, Operation, Permission, ResourceType, applies_to_any,
-    first_match,
+    Acl, MovedResources, Operation, Permission, ResourceType, applies_to_any, first_match,
 };
 use raft::{MetadataImage, ResourceKind};
 

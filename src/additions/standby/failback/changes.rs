@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use client::Result;
 use client::admin::Admin;
-use client::admin::acls::{ANY, Acl, DENY};
+use client::admin::acls::{ANY, Acl};
 use client::admin::configs::{MIRROR, Setting, SettingsResource};
 use client::admin::quotas::{Entity, Quotas};
 use config::schema::split_list;
 use config::{Properties, QUOTAS_INCLUDE};
+use mirror::acl_rules::{AclName, AclRules};
+use mirror::likeness::acls::AclScope;
 use mirror::likeness::{
     self, Description, Direction, Entry, Exemption, Origin, QuotaName, SettingName,
 };
@@ -26,9 +28,7 @@ use crate::settings::{ACL_INCLUDE, PROPERTIES_EXCLUDE};
 
 /// Time limit for a subject that needs no choice, so that it does not hold up a failback for long.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The types of an ACL's resource.
-const TOPIC: i8 = 2;
-const CLUSTER: i8 = 4;
+/// The type of an ACL's resource.
 const CLUSTER_MIRROR: i8 = 8;
 
 type AllQuotas = BTreeMap<Entity, Quotas>;
@@ -43,8 +43,8 @@ pub struct Changes {
     pub not_compared: BTreeMap<ChangeSubject, client::Error>,
     /// The subjects that were to be compared.
     pub subjects: Vec<ChangeSubject>,
-    /// Whether the mirror copies ACLs, but the operator's logins may not compare them.
-    pub(super) are_acls_hidden: bool,
+    /// The subjects that the mirror copies, and that the operator's logins may not compare.
+    pub(super) hidden: BTreeSet<ChangeSubject>,
 }
 
 /// One way in which the standby differs from the source.
@@ -115,7 +115,7 @@ impl Changes {
                 }
                 Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
                     changes.not_compared.insert(subject, error);
-                    changes.are_acls_hidden |= subject == ChangeSubject::Acls;
+                    changes.hidden.insert(subject);
                 }
                 Err(error) => return Err(error),
             }
@@ -238,14 +238,17 @@ impl Clusters<'_> {
         let on_standby = self.standby.acls(ANY, None, ANY).await?;
         let at_source = source.acls(ANY, None, ANY).await?;
         let copied = if acl_rules.is_empty() {
-            None
+            BTreeSet::new()
         } else {
-            Some(self.standby.copied_acls(self.mirror).await?)
+            self.standby.copied_acls(self.mirror).await?
         };
+        let rules = AclRules::parse(&acl_rules)
+            .map_err(|error| client::Error::Failed(error.to_string()))?;
+        let topics = self.topics.iter().map(String::as_str).collect();
+        let scope = AclScope { rules: &rules, topics, was_source: false };
         let own_principal = source.client().username().map(|name| format!("User:{name}"));
         let own_principal = own_principal.as_deref();
-        let mut changes =
-            acl_changes(&on_standby, &at_source, copied.as_ref(), own_principal, &self.topics);
+        let mut changes = acl_changes(&on_standby, &at_source, &copied, own_principal, scope);
         let applied = self.standby.source_denials(None).await?;
         changes.account_for(denials::compare(&applied, &on_standby, &at_source, &self.topics));
         Ok(changes)
@@ -296,46 +299,49 @@ fn is_copied(subject: ChangeSubject, mirror: &Properties) -> bool {
     }
 }
 
-/// `copied` is `None` if the mirror copies no ACLs, so that the standby has never had the
-/// source's. The ACLs of the failback's `own_principal` are left out, because it has just been
-/// given permissions.
-fn acl_changes(
-    on_standby: &BTreeSet<Acl>,
-    at_source: &BTreeSet<Acl>,
-    copied: Option<&BTreeSet<Acl>>,
+/// The ACLs of the failback's `own_principal` are left out, because it has just been given
+/// permissions.
+fn acl_changes<'a>(
+    on_standby: &'a BTreeSet<Acl>,
+    at_source: &'a BTreeSet<Acl>,
+    copied: &BTreeSet<Acl>,
     own_principal: Option<&str>,
-    topics: &[String],
+    scope: AclScope<'a>,
 ) -> Changes {
-    let is_listed = |acl: &Acl| {
-        Some(acl.principal.as_str()) != own_principal && acl.resource_type != CLUSTER_MIRROR
-    };
-    let added = (on_standby - at_source).into_iter().filter(is_listed);
-    let added = added.map(StandbyDifference::AclOnlyOnStandby);
-    let Some(copied) = copied else { return Changes::of(added, |_| false) };
-    let removed = (at_source - on_standby).into_iter().filter(is_listed);
+    let origin = |acl: &Acl| if copied.contains(acl) { Origin::Copy } else { Origin::Unknown };
+    let ours = on_standby.iter().map(|acl| (name_of(acl), origin(acl)));
+    let mut differences =
+        likeness::acls::compare(Direction::ToSource, scope, at_source.iter().map(name_of), ours);
+    differences.retain(|found| {
+        Some(found.name.principal) != own_principal && found.name.resource_type != CLUSTER_MIRROR
+    });
+    differences.sort_by_key(|found| found.at_source.is_some());
 
-    let on_mirrors = on_standby.iter().filter(|acl| acl.resource_type == CLUSTER_MIRROR);
-    let mut operators: BTreeSet<_> = on_mirrors.map(|acl| acl.principal.as_str()).collect();
-    operators.remove("User:*");
-    // Nothing shows whether the standby had an ACL before the failover. These are the kinds that
-    // its administrators and tools need, and that must not spread to the source.
-    let is_owned = |acl: &Acl| {
-        let is_broad = acl.name == "*" || operators.contains(acl.principal.as_str());
-        acl.resource_type == CLUSTER || (is_broad && acl.permission != DENY)
-    };
-    let concerns_run = |acl: &Acl| {
-        acl.resource_type != TOPIC
-            || acl.name == "*"
-            || topics.iter().any(|one| acl.applies_to(one))
-    };
+    let all: BTreeMap<_, _> = on_standby.union(at_source).map(|acl| (name_of(acl), acl)).collect();
+    let mut changes = Changes::default();
+    for found in differences {
+        let acl = all[&found.name].clone();
+        let difference = match (found.at_source, found.exemption) {
+            (None, _) => StandbyDifference::AclOnlyOnStandby(acl),
+            (Some(()), Some(Exemption::Excluded)) => continue,
+            (Some(()), _) => StandbyDifference::AclOnlyAtSource(acl),
+        };
+        let list = if found.counts() { &mut changes.to_choose } else { &mut changes.others };
+        list.push(difference);
+    }
+    changes
+}
 
-    Changes::of(added.chain(removed.map(StandbyDifference::AclOnlyAtSource)), |difference| {
-        if let StandbyDifference::AclOnlyOnStandby(acl) = difference {
-            // The source may have revoked a copied ACL only because its application had left.
-            return concerns_run(acl) && (copied.contains(acl) || !is_owned(acl));
-        }
-        matches!(difference, StandbyDifference::AclOnlyAtSource(acl) if concerns_run(acl))
-    })
+fn name_of(acl: &Acl) -> AclName<'_> {
+    AclName {
+        resource_type: acl.resource_type,
+        name: &acl.name,
+        pattern_type: acl.pattern_type,
+        principal: &acl.principal,
+        host: &acl.host,
+        operation: acl.operation,
+        permission: acl.permission,
+    }
 }
 
 /// `copied` has the standby's quotas that no client has changed there.
@@ -425,7 +431,12 @@ fn describe_settings(settings: &BTreeMap<String, Setting>) -> Description<Settin
 
 #[cfg(test)]
 mod tests {
+    use client::admin::acls::DENY;
+
     use super::*;
+
+    const TOPIC: i8 = 2;
+    const CLUSTER: i8 = 4;
 
     #[test]
     fn acl_needs_a_choice_only_if_it_may_have_changed_for_the_clients_of_the_topics() {
@@ -453,16 +464,19 @@ mod tests {
             .collect();
         let at_source = BTreeSet::from(["both", "old", "own"].map(|name| acl(name, "t")));
         let copied = BTreeSet::from(["both", "revoked"].map(|name| acl(name, "t")));
-        let topics = ["t".to_owned()];
+        let with_rules = |rules: &str| {
+            let rules = AclRules::parse(&split_list(rules)).unwrap();
+            let scope = AclScope { rules: &rules, topics: vec!["t"], was_source: false };
+            acl_changes(&on_standby, &at_source, &copied, Some("own"), scope)
+        };
 
-        let changes = acl_changes(&on_standby, &at_source, Some(&copied), Some("own"), &topics);
+        let changes = with_rules("*");
         let [grant, revoked, denial] = asked.map(StandbyDifference::AclOnlyOnStandby);
         let removal = StandbyDifference::AclOnlyAtSource(acl("old", "t"));
         assert_eq!(changes.to_choose, [denial, grant, revoked, removal]);
         assert_eq!(changes.others.len(), listed.len());
 
-        let changes = acl_changes(&on_standby, &at_source, None, Some("own"), &topics);
-        assert!(changes.to_choose.is_empty());
+        assert!(with_rules("").to_choose.is_empty() && with_rules("GROUP").to_choose.is_empty());
     }
 
     #[test]

@@ -139,7 +139,7 @@ fn refusals(choices: &Choices, changes: &Changes) -> Vec<Blocker> {
         let differences = changes.to_choose.iter();
         let differences: Vec<_> =
             differences.filter(|difference| difference.subject() == subject).collect();
-        let is_hidden = subject == ChangeSubject::Acls && changes.are_acls_hidden;
+        let is_hidden = changes.hidden.contains(&subject);
         if is_hidden || !differences.iter().all(|difference| difference.can_be_taken()) {
             manual.push(subject.name().to_owned());
         } else if !differences.is_empty() && !choices.takes(subject) {
@@ -293,5 +293,12 @@ mod tests {
         assert_eq!(codes("keys=kafka"), ["clusters-differ", "differences-stay"]);
         assert_eq!(codes("standby"), ["differences-stay"]);
         assert!(codes("acls=standby,quotas=kafka").is_empty() && codes("kafka").is_empty());
+    }
+
+    #[test]
+    fn subject_that_could_not_be_compared_can_only_stay() {
+        let changes = Changes { hidden: [ChangeSubject::Quotas].into(), ..Changes::default() };
+        let count = |text: &str| refusals(&text.parse().unwrap(), &changes).len();
+        assert_eq!([count("standby"), count("quotas=kafka")], [1, 0]);
     }
 }
