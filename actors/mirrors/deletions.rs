@@ -2,6 +2,8 @@
 //! cluster still has, and the settings that wait for the deletion delay. Any of them may be an
 //! accident, and a source that has lost its offsets looks as if its groups were deleted.
 
+mod remaining;
+
 use std::collections::BTreeMap;
 
 use mirror::patterns::PatternSet;
@@ -41,11 +43,13 @@ pub(crate) async fn find(
             is_deleted,
             settings: settings.remove(&topic.id).unwrap_or_default(),
             groups: groups.remove(&topic.id).unwrap_or_default(),
+            ..WaitingDeletion::default()
         };
         if is_deleted || !deletion.settings.is_empty() || !deletion.groups.is_empty() {
             deletions.push(deletion);
         }
     }
+    deletions.extend(Box::pin(remaining::find(context, &is_selected)).await?);
     Ok(deletions)
 }
 
@@ -64,7 +68,7 @@ async fn current_settings(
     let copied = locate::copied_topics(context).await;
     let synced =
         Box::pin(settings::sync(context, &config, &copied, &OffsetSyncReason::Periodic)).await;
-    // Other failures, such as a missing permission, would not pass. The stop's summary has them.
+    // Other failures, such as a missing permission, would not pass. The drain asks about them.
     let mut topics = image.followed_topics(mirror).filter(|topic| is_selected(&topic.name));
     if let Err(error) = synced
         && topics.any(|topic| context.shared.syncs.topic(topic.id).has_stale_settings)

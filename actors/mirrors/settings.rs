@@ -8,17 +8,18 @@ use std::collections::BTreeSet;
 
 use client::admin::configs::SET;
 use config::{DynamicConfig, MirrorConfig};
-use mirror::deletion::PolicyChange;
+use mirror::deletion::{CLEANUP_POLICY, PolicyChange};
 use mirror::likeness::{self, Description, SettingName, is_same_setting};
 use mirror::patterns::PatternSet;
 use mirror::problem::Item;
+use protocol::api::ApiKey;
 use protocol::ids::{TopicId, TopicName};
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use protocol::messages::record_mirror_status_request::TopicPolicyChange;
 use protocol::messages::{IncrementalAlterConfigsRequest, RecordMirrorStatusRequest};
-use raft::{ExplicitSettings, ResourceKind};
+use raft::{ExplicitSettings, MetadataImage, ResourceKind};
 
 use self::write_rules::refuses_more;
 use super::context::{MirrorContext, send_to_controller};
@@ -27,7 +28,7 @@ use super::error::{Error, join_errors, refusal};
 use super::guard::{self, ChangePermit};
 use super::history;
 use super::locate::CopiedTopics;
-use super::source::{self, SOURCE_TIMEOUT, SourceSettings};
+use super::source::{self, SOURCE_TIMEOUT, SourceSettings, TopicSettings};
 use super::sync_status::OffsetSyncReason;
 
 /// `ConfigOperation`: delete.
@@ -67,6 +68,7 @@ pub(super) async fn sync(
     let defaults = effective(&ExplicitSettings::new(), context.host.settings().broker());
     let delay_ms =
         config::deletion_delay_ms(image.configs.settings(ResourceKind::Mirror, context.mirror()));
+    let placeholders = possible_placeholders(context, &image, &found).await;
 
     for (name, theirs) in found {
         let Some(topic) = image.topics.by_name(&name) else { continue };
@@ -81,6 +83,7 @@ pub(super) async fn sync(
         };
         let explicit = image.configs.topic_settings(&name);
         let mut configs = changes(explicit, &wanted, &excluded);
+        configs.retain(|change| change.name != CLEANUP_POLICY || !placeholders.contains(&name));
         let stored = image.last_known.policy_change(id);
         let mut policy_change = None;
         context.shared.syncs.edit_topic(id, |status| {
@@ -116,6 +119,33 @@ pub(super) async fn sync(
         context.shared.check.changed.notify_one();
     }
     join_errors(errors)
+}
+
+/// The topics whose empty `cleanup.policy` at the source must not replace the one here. A source
+/// that has failed over from this cluster has none if a change was waiting for its deletion delay.
+pub(super) async fn possible_placeholders(
+    context: &MirrorContext,
+    image: &MetadataImage,
+    found: &TopicSettings,
+) -> BTreeSet<TopicName> {
+    let mut names = BTreeSet::new();
+    for (name, theirs) in found {
+        let policy = theirs.as_ref().ok().and_then(|theirs| theirs.explicit.get(CLEANUP_POLICY));
+        if policy.is_some_and(String::is_empty)
+            && image.topics.by_name(name).is_some_and(|topic| topic.was_writable())
+        {
+            names.insert(name.clone());
+        }
+    }
+
+    if !names.is_empty()
+        && let Ok(versions) = context.client.versions(SOURCE_TIMEOUT).await
+        && versions.pick(ApiKey::DescribeMirrorDetails).is_none()
+    {
+        // This source has no deletion delay, so its operator has chosen that policy.
+        names.clear();
+    }
+    names
 }
 
 /// Records the source's values of the settings that are not copied, or why they are unknown.

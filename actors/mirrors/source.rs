@@ -36,7 +36,9 @@ use protocol::queries::{EARLIEST, LATEST};
 use storage::epochs::EpochStart;
 
 use self::scan::{MetadataScan, SourceMirrors, metadata_request, mirrors_copying_from};
-pub use self::topic_settings::{SourceSettings, TopicSettings, mirrored_configs, topic_configs};
+pub use self::topic_settings::{
+    SourceSettings, TopicSettings, excludes_all_settings, mirrored_configs, topic_configs,
+};
 use crate::host::Host;
 use crate::host::faults::Party;
 use crate::limits::sizes;

@@ -9,7 +9,7 @@
 pub(super) mod acls;
 pub(crate) mod denials;
 mod epochs;
-mod failures;
+pub(super) mod failures;
 pub(super) mod on_demand;
 mod partitions;
 pub(super) mod quotas;

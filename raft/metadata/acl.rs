@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::numbered::numbered;
-pub(crate) use denials::DenialsImage;
 pub use closed_copies::{lifted_denials, placeholders_for};
+pub(crate) use denials::DenialsImage;
 pub use denials::{KeptDenials, MirrorDenial};
 pub use image::{AclCaller, AclsImage};
 pub use moved::MovedResources;

@@ -82,11 +82,13 @@ pub async fn check(
     context: &RequestContext,
     request: CheckMirrorSourceRequest,
 ) -> CheckMirrorSourceResponse {
-    Box::pin(try_check(context, request)).await.unwrap_or_else(|error| {
+    let mut response = Box::pin(try_check(context, request)).await.unwrap_or_else(|error| {
         let source =
             SourceStatus { errors: vec![error.problem().encode()], ..SourceStatus::default() };
         CheckMirrorSourceResponse { source, ..Default::default() }
-    })
+    });
+    hide_names(context, &mut response.source);
+    response
 }
 
 /// Handles a CopyMirrorOffsets request.
@@ -94,12 +96,29 @@ pub async fn copy_offsets(
     context: &RequestContext,
     request: CopyMirrorOffsetsRequest,
 ) -> CopyMirrorOffsetsResponse {
-    Box::pin(try_copy(context, request)).await.unwrap_or_else(|error| CopyMirrorOffsetsResponse {
+    let copied = Box::pin(try_copy(context, request)).await;
+    let mut response = copied.unwrap_or_else(|error| CopyMirrorOffsetsResponse {
         error_code: error.code(),
         error_message: Some(error.to_string()),
         problem: Some(error.problem().encode()),
         ..Default::default()
-    })
+    });
+    hide_names(context, &mut response.source);
+    response
+}
+
+/// Leaves only the number of this cluster's ACLs and quotas, if the caller may not list them.
+fn hide_names(context: &RequestContext, status: &mut SourceStatus) {
+    for deletion in &mut status.deletions {
+        for (names, operation) in [
+            (&mut deletion.acls, Operation::Describe),
+            (&mut deletion.quotas, Operation::DescribeConfigs),
+        ] {
+            if !names.is_empty() && !context.access().allows_on_cluster(operation) {
+                *names = vec![format!("{} (hidden)", names.len())];
+            }
+        }
+    }
 }
 
 async fn try_check(

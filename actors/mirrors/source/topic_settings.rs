@@ -81,7 +81,8 @@ pub async fn mirrored_configs(
     Ok(found)
 }
 
-fn excludes_all_settings(image: &MetadataImage, mirror: &str) -> bool {
+/// Whether a mirror copies no setting of its topics.
+pub fn excludes_all_settings(image: &MetadataImage, mirror: &str) -> bool {
     let Ok(config) = image.mirror_config(mirror) else { return false };
     let Ok(excluded) = PatternSet::new(&config.topic_properties_exclude) else { return false };
     config::mirrored_topic_keys().all(|name| excluded.matches(name))

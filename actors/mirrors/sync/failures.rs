@@ -1,9 +1,10 @@
 //! Says which failures of a drain's last sync hold up the stop, after which nothing is copied. The
-//! drain then repeats the sync. What the source refuses for good is left to the stop's summary,
-//! because waiting would not help.
+//! drain then repeats the sync. Waiting would not help with what the source refuses for good, so
+//! the drain asks its operator about that.
 
 use config::MirrorConfig;
 use mirror::SourceError;
+use mirror::deletion::CLEANUP_POLICY;
 use mirror::likeness::{self, Direction};
 use mirror::patterns::PatternSet;
 use mirror::problem::Problem;
@@ -46,7 +47,7 @@ pub(super) async fn holdup(
 }
 
 /// Whether no setting of the drained topics differs, except those that wait for the deletion
-/// delay. The operator has chosen for those.
+/// delay or cannot be copied. The operator has chosen for those.
 async fn are_settings_alike(
     context: &MirrorContext,
     config: &MirrorConfig,
@@ -67,6 +68,7 @@ async fn are_settings_alike(
         found => found?,
     };
 
+    let placeholders = settings::possible_placeholders(context, &image, &found).await;
     Ok(found.iter().all(|(name, theirs)| {
         let theirs = match theirs {
             Ok(theirs) => settings::describe(&theirs.effective, &theirs.explicit),
@@ -78,7 +80,10 @@ async fn are_settings_alike(
         let status = image.topics.id_of(name).map(|id| context.shared.syncs.topic(id));
         let delayed = status.unwrap_or_default().delayed_settings;
         let differences = likeness::compare(Direction::ToDestination, &excluded, &theirs, &ours);
-        differences.iter().all(|found| !found.counts() || delayed.contains(found.name.0))
+        let is_held = |key: &str| {
+            delayed.contains(key) || (key == CLEANUP_POLICY && placeholders.contains(name))
+        };
+        differences.iter().all(|found| !found.counts() || is_held(found.name.0))
     }))
 }
 
@@ -86,11 +91,25 @@ async fn are_settings_alike(
 fn passing_failure(context: &MirrorContext, step: SyncStep) -> Option<Problem> {
     let syncs = &context.shared.syncs;
     let problem = syncs.steps().remove(&step)?.error.filter(|_| syncs.is_failing(step))?;
-    let may_pass =
-        if let Problem::AclsNotListed { code } | Problem::QuotasNotListed { code } = &problem {
-            code.is_retriable()
-        } else {
-            matches!(problem, Problem::NetworkFailed { .. } | Problem::NetworkTimedOut { .. })
-        };
-    may_pass.then_some(problem)
+    let is_without_effect =
+        matches!(problem, Problem::AclsNotEnforced | Problem::NoSourceAuthorizer);
+    (!is_without_effect && !is_lasting(&problem)).then_some(problem)
+}
+
+/// Whether the source's ACLs or quotas cannot be read until an operator changes something.
+pub(in crate::mirrors) fn is_lasting(problem: &Problem) -> bool {
+    if let Problem::AclsNotListed { code } | Problem::QuotasNotListed { code } = problem {
+        !code.is_retriable()
+    } else if let Problem::TopicAwaitsAcls { cause, .. } = problem {
+        **cause == Problem::NoSourceAuthorizer || is_lasting(cause)
+    } else {
+        matches!(
+            problem,
+            Problem::ClusterDenied
+                | Problem::ClusterSettingsDenied
+                | Problem::SourceAclsUnknown
+                | Problem::TooManyAcls
+                | Problem::TooManyQuotas
+        )
+    }
 }

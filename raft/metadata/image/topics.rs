@@ -355,6 +355,12 @@ impl TopicImage {
         self.mirror.as_ref().is_none_or(|member| member.adopted)
     }
 
+    /// Whether clients could write to a mirror's topic here before it was last started.
+    pub fn was_writable(&self) -> bool {
+        self.adopted_after_start()
+            || self.partitions.values().any(|partition| partition.stop.last().is_some())
+    }
+
     /// The topic's partitions that a broker leads.
     pub fn led_by(
         &self,

@@ -128,10 +128,10 @@ async fn show_deletions(
     if found.is_empty() {
         return Ok(());
     }
-    let deletions = wording::drain::deletions(&found);
     if request.deletions.is_none() {
-        return Err(Halt::Refused(dialog.record_errors([Notice::DeletionsWait { deletions }])));
+        return Err(Halt::Refused(dialog.record_errors([wording::drain::question(&found)])));
     }
+    let deletions = wording::drain::deletions(&found);
     dialog.say(&Notice::DrainWouldAsk { deletions }.text(Clusters::STANDBY));
     Ok(())
 }

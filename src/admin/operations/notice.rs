@@ -93,6 +93,11 @@ codes! {
         DeletedGroups { groups: List<String> } = "deleted-groups",
         WaitingSettings { topics: List<String>, settings: Vec<String> } = "waiting-settings",
         DeletedRecordsRemain { partitions: PartitionsByTopic } = "deleted-records-remain",
+        DeletedTopicsLeftOut { topics: Vec<String> } = "deleted-topics-left-out",
+        DifferencesRemain { deletions: List<Notice> } = "differences-remain",
+        AclsRemain { acls: List<String> } = "acls-remain",
+        QuotasRemain { quotas: List<String> } = "quotas-remain",
+        LikenessUnknown { causes: List<Problem> } = "likeness-unknown",
 
         // What a drain waits for.
         AwaitsFirstResponse = "awaits-first-response",

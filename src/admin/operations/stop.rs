@@ -105,6 +105,7 @@ async fn stop(
     let names = succeeded(&outcomes);
     let mut outcome = discovery::outcome(request, &outcomes, included);
     outcome.notes.extend(drain_notes.unwrap_or_default());
+    outcome.notes.extend(deletions::left_out(request, &before).filter(|_| is_drained));
     if names.is_empty() {
         return Ok(Stopped { outcome, ..Stopped::default() });
     }

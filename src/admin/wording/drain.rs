@@ -2,11 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mirror::problem::List;
+use mirror::problem::{List, Problem};
 use operations::notice::Notice;
 use operations::partitions::PartitionsByTopic;
 use operations::stop::activity::{Activity, GroupActivity, PartitionActivity, QuietPeriod};
+use operations::stop::deletions::remains;
 use protocol::messages::check_mirror_source_response::WaitingDeletion;
+
+/// The refusal of a drain that needs a choice about these.
+pub fn question(found: &[WaitingDeletion]) -> Notice {
+    let deletions = deletions(found);
+    if found.iter().any(remains) {
+        Notice::DifferencesRemain { deletions }
+    } else {
+        Notice::DeletionsWait { deletions }
+    }
+}
 
 /// Names the source's deletions. The operator decides by these lists, so they are complete.
 pub fn deletions(deletions: &[WaitingDeletion]) -> List<Notice> {
@@ -25,7 +36,24 @@ pub fn deletions(deletions: &[WaitingDeletion]) -> List<Notice> {
         topics: List::complete(topics),
         settings: settings.to_vec(),
     });
-    List::complete(topics.into_iter().chain(groups).chain(settings))
+    let remaining = deletions.iter().flat_map(remaining);
+    List::complete(topics.into_iter().chain(groups).chain(settings).chain(remaining))
+}
+
+fn remaining(deletion: &WaitingDeletion) -> Vec<Notice> {
+    let acls = List::complete(deletion.acls.clone()).non_empty();
+    let quotas = List::complete(deletion.quotas.clone()).non_empty();
+    let problems = List::complete(deletion.problems.iter().map(Problem::decode)).non_empty();
+    let problems = problems.map(|problems| {
+        if deletion.topic_name.is_empty() {
+            Notice::LikenessUnknown { causes: problems }
+        } else {
+            Notice::TopicRemarks { topics: vec![deletion.topic_name.clone()], remarks: problems }
+        }
+    });
+    let acls = acls.map(|acls| Notice::AclsRemain { acls });
+    let quotas = quotas.map(|quotas| Notice::QuotasRemain { quotas });
+    acls.into_iter().chain(quotas).chain(problems).collect()
 }
 
 /// Completes "Waiting for".
@@ -91,7 +119,7 @@ fn of_groups(activity: GroupActivity, groups: Vec<String>) -> Notice {
 mod tests {
     use std::time::Duration;
 
-    use mirror::problem::{Clusters, Problem};
+    use mirror::problem::Clusters;
     use protocol::ids::TopicPartition;
 
     use super::*;

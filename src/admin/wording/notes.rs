@@ -69,6 +69,9 @@ fn notice(note: &Note, mode: Mode) -> Option<Notice> {
         Note::DeletionsApplied(found) => {
             Notice::DeletionsApplied { deletions: drain::deletions(found) }
         }
+        Note::DeletedTopicsLeftOut(topics) => {
+            Notice::DeletedTopicsLeftOut { topics: topics.clone() }
+        }
         Note::DelayedRecordsDeleted { partitions, records } => {
             Notice::DelayedRecordsDeleted { partitions: partitions.clone(), records: *records }
         }

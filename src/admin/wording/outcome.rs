@@ -69,9 +69,7 @@ fn notices(error: &OperationError, mirror: &str) -> Vec<Notice> {
             }
         }
         OperationError::BelowMinIsr(partitions) => min_isr::refusal(partitions),
-        OperationError::DeletionsWait(deletions) => {
-            Notice::DeletionsWait { deletions: drain::deletions(deletions) }
-        }
+        OperationError::DeletionsWait(deletions) => drain::question(deletions),
         OperationError::DeletedRecordsRemain(partitions) => {
             Notice::DeletedRecordsRemain { partitions: partitions.clone() }
         }

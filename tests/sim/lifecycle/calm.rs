@@ -64,12 +64,15 @@ pub async fn run(runner: &mut Runner<'_>) {
     Box::pin(drain(runner, B, &line)).await;
 }
 
-/// Runs a drain, applies the deletions if it asks about any, and says whether it has succeeded.
+/// Runs a drain, answers what it asks about deletions, and says whether it has succeeded.
 async fn drain(runner: &mut Runner<'_>, cluster: Cluster, line: &str) -> bool {
     let mut outcome = runner.take(&command(cluster, line), false).await;
     if matches!(&outcome, Outcome::Ran(result) if result.asks_about_deletions()) {
         let answered = command(cluster, &format!("{line} --deletions apply"));
         outcome = runner.take(&answered, false).await;
+    }
+    if matches!(&outcome, Outcome::Ran(result) if result.asks_to_keep()) {
+        outcome = runner.take(&command(cluster, &format!("{line} --deletions keep")), false).await;
     }
     succeeded(&outcome)
 }

@@ -176,6 +176,10 @@ impl PartitionView {
         self.offsets.get(&group).map(|offset| self.log.start.max(*offset))
     }
 
+    pub fn lacks_policy(&self) -> bool {
+        self.settings["cleanup.policy"].is_empty()
+    }
+
     pub fn policy_has(&self, policy: &str) -> bool {
         self.settings["cleanup.policy"].contains(policy)
     }
@@ -285,6 +289,13 @@ impl CommandResult {
     pub fn asks_about_deletions(&self) -> bool {
         let names_option = unwrapped(&self.messages).contains("--deletions apply");
         self.error() == "deletions-wait"
+            || (self.json.is_null() && !self.has_succeeded() && names_option)
+    }
+
+    /// Whether a drain can only go on with `--deletions keep`.
+    pub fn asks_to_keep(&self) -> bool {
+        let names_option = unwrapped(&self.messages).contains("anyway, use --deletions keep");
+        self.error() == "differences-remain"
             || (self.json.is_null() && !self.has_succeeded() && names_option)
     }
 

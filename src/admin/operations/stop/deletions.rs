@@ -1,6 +1,7 @@
 //! What a drain does about the source's deletions that the destination has not taken over. The
 //! stop itself applies those of records. The others cannot be undone, so the operator chooses.
-//! The copy of a deleted topic may be the last one, and no drain deletes it.
+//! The copy of a deleted topic may be the last one, and no drain deletes it. Neither does
+//! it delete an ACL or a quota that an operator has set.
 
 use std::collections::BTreeSet;
 
@@ -14,6 +15,7 @@ use crate::outcome::OperationError;
 use crate::partitions::PartitionsByTopic;
 use crate::request::{Deletions, TopicRequest};
 use crate::rows::PartitionRow;
+use crate::selection::{PatternScope, select};
 
 /// How long the source gets for a [`preview`].
 const PREVIEW_TIMEOUT_MS: i32 = 10_000;
@@ -29,6 +31,11 @@ pub async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Vec<Wai
         ..SourceCheck::default()
     };
     admin.check_source(request, check).await.map(|status| status.deletions).unwrap_or_default()
+}
+
+/// Whether no drain can end this difference, so that the operator can only choose to keep it.
+pub fn remains(deletion: &WaitingDeletion) -> bool {
+    !(deletion.acls.is_empty() && deletion.quotas.is_empty() && deletion.problems.is_empty())
 }
 
 /// Follows the deletions through a drain. It looks for them at the beginning, so that the operator
@@ -67,7 +74,7 @@ impl DeletionCheck {
             return None;
         }
         let mut found = std::mem::take(&mut status.deletions);
-        if self.choice.is_none() && !found.is_empty() {
+        if (self.choice.is_none() && !found.is_empty()) || found.iter().any(remains) {
             return Some(OperationError::DeletionsWait(found));
         }
 
@@ -106,6 +113,14 @@ fn settings(deletions: &[WaitingDeletion]) -> BTreeSet<String> {
 
 fn groups(deletions: &[WaitingDeletion]) -> BTreeSet<&String> {
     deletions.iter().flat_map(|deletion| &deletion.groups).collect()
+}
+
+/// Names the selected topics that a drained stop leaves out, because the source has deleted them.
+pub(super) fn left_out(request: &TopicRequest<'_>, before: &[PartitionRow]) -> Option<Note> {
+    let names = select(request.topics, PatternScope::All, before).ok()?.names;
+    let deleted = before.iter().filter(|row| row.is_deleted_copy() && names.contains(&row.topic));
+    let topics: BTreeSet<_> = deleted.map(|row| row.topic.clone()).collect();
+    (!topics.is_empty()).then(|| Note::DeletedTopicsLeftOut(topics.into_iter().collect()))
 }
 
 /// Names the records that a drained stop has deleted before their delay was over.
@@ -172,6 +187,14 @@ mod tests {
         let groups = groups.iter().map(|group| (*group).to_owned()).collect();
         let deletion = WaitingDeletion { groups, ..WaitingDeletion::default() };
         SourceStatus { deletions: vec![deletion], ..SourceStatus::default() }
+    }
+
+    #[test]
+    fn choice_to_apply_does_not_cover_what_no_drain_can_change() {
+        let acls = vec!["ALLOW User:alice READ on TOPIC t".to_owned()];
+        let deletions = vec![WaitingDeletion { acls, ..WaitingDeletion::default() }];
+        let mut status = SourceStatus { deletions, ..SourceStatus::default() };
+        assert!(DeletionCheck::new(Some(Deletions::Apply)).on_status(&mut status).is_some());
     }
 
     #[test]

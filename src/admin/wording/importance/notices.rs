@@ -107,6 +107,11 @@ pub fn of_notice(notice: &Notice) -> Importance {
         | Notice::DeletedGroups { .. }
         | Notice::WaitingSettings { .. }
         | Notice::DeletedRecordsRemain { .. }
+        | Notice::DeletedTopicsLeftOut { .. }
+        | Notice::DifferencesRemain { .. }
+        | Notice::AclsRemain { .. }
+        | Notice::QuotasRemain { .. }
+        | Notice::LikenessUnknown { .. }
         | Notice::AwaitsFirstResponse
         | Notice::AwaitsSource { .. }
         | Notice::AwaitsRetry { .. }

@@ -28,6 +28,8 @@ pub struct Commands {
     is_rested: bool,
     /// Whether the last command for a running copy has paused or resumed it.
     is_paused: BTreeMap<(Cluster, Partition), bool>,
+    /// Whether any cluster has had a denial.
+    has_denied: bool,
 }
 
 /// A command that has ended.
@@ -44,6 +46,7 @@ impl Promise for Commands {
         let is_repetition = self.last_success.take().as_ref() == Some(event.step);
         let was_rested =
             std::mem::replace(&mut self.is_rested, matches!(event.outcome, Outcome::Checked(_)));
+        self.has_denied |= matches!(event.step, HistoryStep::Deny(..));
         let Some((cluster, command, result)) = event.command() else {
             return check_creation(event, ledger).into_iter().collect();
         };
@@ -57,6 +60,7 @@ impl Promise for Commands {
             broken
                 .extend(run.selected().filter_map(|(partition, view)| run.check(partition, view)));
             broken.extend(run.check_drain());
+            broken.extend(run.check_left_out());
             broken.extend(run.check_failover());
             broken.extend(run.check_restore());
             broken.extend(run.check_removal());
@@ -70,6 +74,12 @@ impl Promise for Commands {
                 broken.push(format!("repeated-{}-fails", command.action()));
             }
             broken.extend(run.check_wait());
+        }
+        // Histories have only ACLs on topics. Denials apply whether or not ACLs are copied.
+        let selects_none =
+            ["", "GROUP"].contains(&event.before.setting(cluster, "mirror.acl.include"));
+        if selects_none && !self.has_denied && result.staying_subjects().contains(&"acls") {
+            broken.push("refusal-over-uncopied-acls".to_owned());
         }
         if was_rested {
             broken.extend(run.check_unchanged());
@@ -121,6 +131,22 @@ impl<'a> Run<'a> {
         let command = self.command;
         let partitions = self.event.before.on(self.cluster.source());
         partitions.filter(move |(partition, _)| command.selects(partition.topic()))
+    }
+
+    /// A drain names the selected topics that it has left read-only.
+    fn check_left_out(&self) -> Option<String> {
+        let printed = format!("{}{}", self.result.messages, self.result.json);
+        let is_unnamed = self.event.after.on(self.cluster).any(|(partition, after)| {
+            let was_copy =
+                self.event.before.get(self.cluster, partition).is_some_and(PartitionView::is_copy);
+            let topic = partition.topic();
+            was_copy
+                && after.is_copy()
+                && self.command.selects(topic)
+                && !printed.contains(topic.name())
+        });
+        (self.command.has("--drain") && self.command.drains() && is_unnamed)
+            .then(|| "drain-omits-topic".to_owned())
     }
 
     /// Whether a failback or a restore has stopped because the operator must choose something.

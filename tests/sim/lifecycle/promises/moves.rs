@@ -11,7 +11,7 @@ use standby::backfill::differences::ChangeSubject;
 use super::{Promise, Violation};
 use crate::lifecycle::command_line::CommandLine;
 use crate::lifecycle::ledger::{Event, Ledger};
-use crate::lifecycle::names::{Cluster, Feature, Group, Partition};
+use crate::lifecycle::names::{Cluster, Feature, Group, Partition, Topic, User};
 use crate::lifecycle::observation::{Observation, Outcome, PartitionView, RecordId};
 use crate::lifecycle::steps::HistoryStep;
 
@@ -28,6 +28,10 @@ pub struct Moves {
     known_to_standby: BTreeSet<RecordId>,
     /// The records that applications have written on B since their topic's last failover.
     written_on_standby: BTreeSet<RecordId>,
+    /// The ACLs that an operator has changed on each cluster.
+    changed_acls: BTreeSet<(Cluster, User, Topic)>,
+    /// The topics that have been writable on each cluster before the current step.
+    were_writable: BTreeSet<(Cluster, Topic)>,
 }
 
 /// One partition that a command has moved.
@@ -77,6 +81,8 @@ impl Promise for Moves {
         }
 
         self.note_writes(event, ledger);
+        self.note_ownership(event);
+        violations.extend(check_placeholders(event));
         violations.extend(self.check_compaction(event, ledger));
         violations
     }
@@ -97,6 +103,22 @@ impl Moves {
                     self.known_to_standby.remove(&record.id);
                 }
             }
+        }
+    }
+
+    fn note_ownership(&mut self, event: &Event<'_>) {
+        if let HistoryStep::Grant(cluster, user, topic)
+        | HistoryStep::Deny(cluster, user, topic)
+        | HistoryStep::Revoke(cluster, user, topic) = *event.step
+        {
+            self.changed_acls.insert((cluster, user, topic));
+        }
+        self.were_writable.retain(|(cluster, topic)| {
+            event.after.on(*cluster).any(|(partition, _)| partition.topic() == *topic)
+        });
+        if self.unfinished.is_none() {
+            let writable = event.after.all().filter(|(.., view)| view.is_writable());
+            self.were_writable.extend(writable.map(|(cluster, one, _)| (cluster, one.topic())));
         }
     }
 
@@ -143,6 +165,25 @@ impl Moves {
         let details = format!("{cluster} keeps {kept} expired tombstones, and has a running copy");
         (kept > 0).then(|| Violation::new("moves/tombstones-kept", details))
     }
+}
+
+/// No history sets an empty policy, so it is a placeholder, and must not travel back.
+fn check_placeholders(event: &Event<'_>) -> Option<Violation> {
+    let (cluster, partition, _) = event.after.all().find(|(cluster, partition, after)| {
+        let had_policy = event
+            .before
+            .get(*cluster, *partition)
+            .is_some_and(|before| before.topic_id == after.topic_id && !before.lacks_policy());
+        let original = event.after.get(cluster.source(), *partition);
+        *cluster != Cluster::C
+            && event.step.damaged_cluster().is_none()
+            && had_policy
+            && after.is_copy()
+            && after.lacks_policy()
+            && original.is_some_and(|original| original.is_writable() && original.lacks_policy())
+    })?;
+    let details = format!("{partition} on {cluster} has lost its cleanup.policy");
+    Some(Violation::new("moves/placeholder-copied", details))
 }
 
 /// Whether a step changes nothing that a move has to take along.
@@ -300,8 +341,11 @@ impl Move<'_> {
             return None;
         }
         let mut settings = self.left.settings.iter().zip(self.found.settings.values());
-        let ((key, left), found) = settings
-            .find(|((key, left), found)| left != found && !self.keeps_setting(key, left, found))?;
+        // The topic gets its policy back if a failover has left it with a placeholder.
+        let is_placeholder = |key: &str| key == CLEANUP_POLICY && self.left.lacks_policy();
+        let ((key, left), found) = settings.find(|((key, left), found)| {
+            left != found && !is_placeholder(key) && !self.keeps_setting(key, left, found)
+        })?;
         let rule = if key == CLEANUP_POLICY { "policy-differs" } else { "setting-differs" };
         Some((rule, format!("{key} is {found} instead of {left}")))
     }
@@ -310,13 +354,25 @@ impl Move<'_> {
         let mirror = if self.is_failback() { self.from } else { self.to };
         let Move { left, found, ledger, .. } = self;
         let checks_acls = [self.from, self.to].iter().all(|one| ledger.setup.has_authorizer(*one));
-        // ACLs that an operator has added at the move's end are that cluster's own.
-        let has_own_acls = !self.is_failback() && ledger.has_own_acls.contains(&self.to);
-        let is_kept = self.keeps_kafka(ChangeSubject::Acls);
-        if !checks_acls || !self.before.copies_acls(mirror) || has_own_acls || is_kept {
+        // A drain asks before it moves without having copied the ACLs.
+        let is_uncopied = !ledger.faults.can_copy(mirror) || ledger.has_lossy_source(mirror);
+        let is_kept =
+            self.keeps_kafka(ChangeSubject::Acls) || (self.keeps_deletions() && is_uncopied);
+        if !checks_acls || !self.before.copies_acls(mirror) || is_kept {
             return None;
         }
-        let user = left.readers.symmetric_difference(&found.readers).next()?;
+
+        // ACLs that an operator has set at a drain's end are that cluster's own. If the topic
+        // returns there, that needs the operator's choice.
+        let topic = self.partition.topic();
+        let returns = self.earlier.were_writable.contains(&(self.to, topic));
+        let may_be_own = !self.is_failback() && (!returns || self.keeps_deletions());
+        let is_own = |user: User| {
+            let changed = &self.earlier.changed_acls;
+            [user, User::Everybody].iter().any(|user| changed.contains(&(self.to, *user, topic)))
+        };
+        let mut users = left.readers.symmetric_difference(&found.readers);
+        let user = users.find(|user| !(may_be_own && is_own(**user)))?;
         let rule = if found.readers.contains(user) { "reader-added" } else { "reader-missing" };
         Some((rule, format!("the permission of {user} differs")))
     }

@@ -12,7 +12,9 @@ use super::{Pairing, Promise, Rest, Violation, is_ready, pairings};
 use crate::lifecycle::command_line::CommandLine;
 use crate::lifecycle::ledger::{Event, Ledger};
 use crate::lifecycle::names::{Cluster, Group, Partition};
-use crate::lifecycle::observation::{CommandResult, Observation, Outcome, codes_in};
+use crate::lifecycle::observation::{
+    CommandResult, Observation, Outcome, PartitionView, codes_in,
+};
 use crate::lifecycle::steps::HistoryStep;
 
 /// The problems that say that the source has lost something.
@@ -66,7 +68,8 @@ impl Promise for TrueVerdict {
             && !meets_revived_member(cluster, result, ledger)
         {
             let may_ask = !command.has("--deletions") && has_deletions(cluster, event.before);
-            if may_ask && result.asks_about_deletions() {
+            let may_keep = !command.has("keep") && has_leftovers(cluster, event.before, ledger);
+            if (may_ask && result.asks_about_deletions()) || (may_keep && result.asks_to_keep()) {
                 // The question has changed nothing, so a drain with an answer must succeed.
                 self.ready.insert(cluster);
             } else {
@@ -191,6 +194,17 @@ fn meets_revived_member(cluster: Cluster, result: &CommandResult, ledger: &Ledge
     let printed = format!("{}{}", result.messages, result.json);
     ledger.revived_members.iter().any(|(other, _)| *other == cluster.source())
         && printed.contains("groups with members")
+}
+
+/// Whether a topic that returns to a cluster can find what no drain changes: ACLs that an operator
+/// has set, or a policy that its source lacks.
+fn has_leftovers(cluster: Cluster, view: &Observation, ledger: &Ledger) -> bool {
+    view.on(cluster).any(|(partition, _)| {
+        let original = view.get(cluster.source(), partition);
+        ledger.was_writable.contains(&(cluster, partition))
+            && ((view.copies_acls(cluster) && !ledger.has_own_acls.is_empty())
+                || original.is_some_and(PartitionView::lacks_policy))
+    })
 }
 
 /// Whether a copy has a topic, an offset or a setting that its source no longer has.
