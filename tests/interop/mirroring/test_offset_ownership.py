@@ -431,6 +431,8 @@ def test_frozen_source_delays_neither_a_local_group_nor_a_busy_trial(primary, co
 @pytest.mark.long
 def test_local_group_keeps_its_offsets_beside_a_namesake_until_it_is_moved(source, copy, unique):
     mirror = Mirror(source, copy, unique("later"), partitions=2)
+    # A new Kafka has no coordinator yet that could say that it lacks the group.
+    confluent.commit(source, f"{mirror.name}-other", mirror.name, [10])
     with mirror.member(200) as trial:
         assert_code(0, lambda: commit(trial))
         assert mirror.offsets() == {0: 100, 1: 100}
