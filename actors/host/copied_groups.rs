@@ -60,6 +60,8 @@ pub(crate) struct CopiedGroups {
     refused_groups: Mutex<Recent<String, (TopicIdPartition, Option<TimestampMs>)>>,
     /// The topics in which a consumer got a final refusal, by group and consumer.
     refused_consumers: Mutex<Recent<(String, ConsumerId), BTreeSet<TopicId>>>,
+    /// When this node first refused a client without a member id, by group and the client's name.
+    refused_clients: Mutex<Recent<(String, String), ()>>,
     join_objections: Mutex<Recent<(String, ConsumerId), JoinObjection>>,
     connection_count: AtomicU64,
 }
@@ -89,6 +91,7 @@ impl CopiedGroups {
             relayed_claims: Mutex::new(Recent(BTreeMap::new())),
             refused_groups: Mutex::new(Recent(BTreeMap::new())),
             refused_consumers: Mutex::new(Recent(BTreeMap::new())),
+            refused_clients: Mutex::new(Recent(BTreeMap::new())),
             join_objections: Mutex::new(Recent(BTreeMap::new())),
             connection_count: AtomicU64::new(0),
         }
@@ -295,6 +298,19 @@ impl CopiedGroups {
             topics.extend(earlier);
         }
         consumers.insert(key, now, topics);
+    }
+
+    /// Notes that a client is refused, and returns for how many milliseconds this node has known.
+    pub(crate) fn note_refused_client(&self, group: &str, client: &str, now: TimestampMs) -> i64 {
+        let key = (group.to_owned(), client.to_owned());
+        let mut clients = self.refused_clients.lock();
+        if let Some((first, ())) = clients.0.get(&key) {
+            return now.0 - first.0;
+        }
+        if group.len() <= ID_BYTES_MAX {
+            clients.insert(key, now, ());
+        }
+        0
     }
 
     /// Remembers why a consumer could not join, or with `None`, that it has joined.

@@ -470,6 +470,21 @@ fn trial_with_assign_stays_refused_by_a_new_coordinator_until_it_reads_its_offse
 }
 
 #[test]
+fn refused_consumer_that_seeks_by_itself_can_commit_after_its_restart() {
+    run(false, async |Pair { standby, .. }: &mut Pair| {
+        assert_eq!(commit_as(standby, "", -1).await, ErrorCode::GroupAuthorizationFailed);
+        stop(standby).await;
+        sleep(4 * COPIES).await;
+        assert_eq!(commit_as(standby, "", -1).await, ErrorCode::GroupAuthorizationFailed);
+        standby.client.disconnect();
+        assert_eq!(commit_as(standby, "", -1).await, ErrorCode::None);
+
+        pair::restart(standby, Crash::Kill).await;
+        assert_eq!(commit_as(standby, "", -1).await, ErrorCode::None);
+    });
+}
+
+#[test]
 fn trial_that_also_reads_an_own_topic_is_removed_by_a_new_coordinator_after_the_stop() {
     run(false, async |Pair { standby, .. }: &mut Pair| {
         standby.create_topic("own", 1).await;

@@ -20,6 +20,10 @@ use crate::request::context::RequestContext;
 /// The most topics of one refused commit that are stored. All consumers share the room for them.
 const STORED_TOPICS_MAX: usize = 32;
 
+/// For how long the refused consumers of one client take to arrive at a new coordinator. Later, a
+/// new connection is a restart: a consumer that seeks by itself gives no other sign of one.
+const ARRIVAL_MS: i64 = 30_000;
+
 /// Like [`super::check`], for a commit in these partitions.
 pub(in crate::api::groups) async fn check(
     context: &RequestContext,
@@ -81,9 +85,19 @@ fn recall(context: &RequestContext, group: &str, consumer: &ConsumerId) {
     let prefix = stored::commit_prefix(context, Some(consumer));
     let mut entries = image.refused_members.with_prefix(group, &prefix);
     entries.retain(|entry| stored::applies(host, entry));
+    let now = host.clock.now();
+    if matches!(consumer, ConsumerId::Connection(_)) {
+        // Without its mirror, an entry could never be lifted.
+        entries.retain(|entry| image.mirror_exists(&entry.mirror));
+        if !entries.is_empty()
+            && host.copied_groups.note_refused_client(group, &prefix, now) > ARRIVAL_MS
+        {
+            return;
+        }
+    }
     if !entries.is_empty() {
         let topics = entries.iter().map(|entry| entry.topic_id).collect();
-        host.copied_groups.record_refusal(group, consumer, topics, host.clock.now());
+        host.copied_groups.record_refusal(group, consumer, topics, now);
     }
 }
 
@@ -118,10 +132,14 @@ async fn store_refusal(
         return;
     }
 
+    let host = &context.broker.host;
     let prefix = stored::commit_prefix(context, Some(consumer));
+    if matches!(consumer, ConsumerId::Connection(_)) {
+        host.copied_groups.note_refused_client(group, &prefix, host.clock.now());
+    }
     let topics = topics.into_iter().take(STORED_TOPICS_MAX);
     let entries: Vec<_> = topics.map(|topic| (format!("{prefix}{}", topic.0), topic)).collect();
-    stored::add(&context.broker.host, group, entries).await;
+    stored::add(host, group, entries).await;
 }
 
 /// Whether the source owns all that a member subscribes to, so that it could not join now.
