@@ -3,10 +3,12 @@
 //! be applied to them.
 
 pub(super) mod ends;
+pub(super) mod halted;
 pub(super) mod histories;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use protocol::api::Request;
@@ -15,7 +17,7 @@ use protocol::messages::locate_offsets_request::{LocatePartition, LocateTopic};
 use protocol::messages::locate_offsets_response::{LocatedOffset, LocatedPartition};
 use protocol::messages::{LocateOffsetsRequest, LocateOffsetsResponse};
 use raft::{MetadataImage, TopicImage};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use self::histories::ReportedFetch;
 use super::context::{CALL_TIMEOUT, MirrorContext};
@@ -24,6 +26,9 @@ use crate::host::leader_client;
 
 /// Locating this offset yields the log start offset.
 pub(super) const START: i64 = 0;
+
+/// An offset that is located at a log's high watermark.
+pub const END: i64 = i64::MAX;
 
 /// A partition that is a copy of the source's.
 #[derive(Clone, Copy)]
@@ -53,6 +58,8 @@ pub(super) struct Located {
     pub(super) copies: BTreeMap<TopicIdPartition, CopyState>,
     /// Where the logs begin that have failed or are paused, and are not known to be copies.
     pub(super) halted_starts: BTreeMap<TopicIdPartition, Offset>,
+    /// Where the logs end that do not fetch, if [`END`] was located in them.
+    pub(super) halted_ends: BTreeMap<TopicIdPartition, LocatedOffset>,
     /// Why nodes did not respond.
     pub(super) errors: Vec<Error>,
     /// The topics that have records which the source has lost.
@@ -100,6 +107,15 @@ pub(super) async fn locate_offsets(
     context: &MirrorContext,
     offsets_by_partition: BTreeMap<TopicIdPartition, Vec<i64>>,
 ) -> Located {
+    locate_offsets_within(context, offsets_by_partition, None).await
+}
+
+/// Like [`locate_offsets`], but leaves out each leader that takes longer than `wait`.
+pub(super) async fn locate_offsets_within(
+    context: &MirrorContext,
+    offsets_by_partition: BTreeMap<TopicIdPartition, Vec<i64>>,
+    wait: Option<Duration>,
+) -> Located {
     let mut requested = Vec::new();
     for (id, mut offsets) in offsets_by_partition {
         offsets.sort_unstable();
@@ -108,12 +124,13 @@ pub(super) async fn locate_offsets(
             LocatePartition { partition: id.partition.0, offsets, ..Default::default() };
         requested.push((id.topic_id, partition));
     }
-    call_leaders(context, requested).await
+    call_leaders(context, requested, wait).await
 }
 
 async fn call_leaders(
     context: &MirrorContext,
     requested: Vec<(TopicId, LocatePartition)>,
+    wait: Option<Duration>,
 ) -> Located {
     let image = context.host.image();
     let mut leaders: BTreeMap<NodeId, BTreeMap<TopicId, Vec<LocatePartition>>> = BTreeMap::new();
@@ -139,13 +156,17 @@ async fn call_leaders(
             };
             let host = &context.host;
             let request = Request::from(request);
-            let response = leader_client::call(host, leader, request, CALL_TIMEOUT, leads).await;
-            expect(response).map(|response: LocateOffsetsResponse| (requested, response))
+            let call = Box::pin(leader_client::call(host, leader, request, CALL_TIMEOUT, leads));
+            let response = match wait {
+                Some(wait) => timeout(wait, call).await.ok()?,
+                None => call.await,
+            };
+            Some(expect(response).map(|response: LocateOffsetsResponse| (requested, response)))
         }
     });
 
     let mut located = Located::default();
-    for result in join_all(calls).await {
+    for result in join_all(calls).await.into_iter().flatten() {
         let (requested, response) = match result {
             Ok(exchange) => exchange,
             Err(error) => {
@@ -166,8 +187,14 @@ async fn call_leaders(
                 } else if found.log_start_offset >= 0 {
                     located.halted_starts.insert(id, Offset(found.log_start_offset));
                 }
-                let offsets = partition.offsets.into_iter().zip(found.offsets);
-                located.offsets.extend(offsets.map(|(offset, found)| ((id, offset), found)));
+                for (offset, position) in partition.offsets.into_iter().zip(found.offsets) {
+                    if offset == END && !found.is_mirroring {
+                        located.halted_ends.insert(id, position.clone());
+                    }
+                    if found.error_code == 0 {
+                        located.offsets.insert((id, offset), position);
+                    }
+                }
             }
         }
     }

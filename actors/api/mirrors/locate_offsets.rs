@@ -30,7 +30,7 @@ pub async fn locate_offsets(
             let id = TopicIdPartition { topic_id: TopicId(topic.topic_id), partition };
             match locate_in_partition(broker, id, requested).await {
                 Some(located) => located,
-                None => refusal(broker, id).await,
+                None => refusal(broker, id, requested).await,
             }
         });
         LocatedTopic { topic_id: topic.topic_id, partitions: join_all(partitions).await }
@@ -38,7 +38,14 @@ pub async fn locate_offsets(
     LocateOffsetsResponse { error_code: 0, topics: join_all(topics).await }
 }
 
-async fn refusal(broker: &Broker, id: TopicIdPartition) -> LocatedPartition {
+async fn refusal(
+    broker: &Broker,
+    id: TopicIdPartition,
+    requested: &LocatePartition,
+) -> LocatedPartition {
+    let halted = view_if_halted(broker, id).await;
+    // Only the end means something here: the caller can compare it with the source.
+    let with_end = halted.as_ref().filter(|_| requested.offsets == [i64::MAX]);
     let diverged = copies::stored_state(broker, id).await.filter(|row| row.has_diverged);
     let reason = diverged.as_ref().and_then(|row| row.reason.as_ref());
     LocatedPartition {
@@ -46,16 +53,17 @@ async fn refusal(broker: &Broker, id: TopicIdPartition) -> LocatedPartition {
         error_code: ErrorCode::NotLeaderOrFollower.code(),
         has_lost_records: reason.is_some_and(Problem::is_loss_of_records),
         may_have_lost_records: diverged.is_some_and(|row| row.attempt >= 0),
-        log_start_offset: start_if_halted(broker, id).await.map_or(-1, |start| start.0),
+        log_start_offset: halted.as_ref().map_or(-1, |view| view.log_start().0),
+        offsets: with_end.map(|view| locate(view, i64::MAX)).into_iter().collect(),
         ..LocatedPartition::default()
     }
 }
 
-/// The log start of a partition that may stay as it is until it is stopped.
-async fn start_if_halted(broker: &Broker, id: TopicIdPartition) -> Option<Offset> {
+/// The log of a partition that may stay as it is until it is stopped.
+async fn view_if_halted(broker: &Broker, id: TopicIdPartition) -> Option<Arc<ReadView>> {
     let report = leader_report(&broker.partitions.get(&id)?).await?;
     let is_halted = matches!(report.state, MirroringState::Failed | MirroringState::Paused);
-    leader_view(broker, id).filter(|_| is_halted).map(|view| view.log_start())
+    leader_view(broker, id).filter(|_| is_halted)
 }
 
 fn leader_view(broker: &Broker, id: TopicIdPartition) -> Option<Arc<ReadView>> {

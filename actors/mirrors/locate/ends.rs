@@ -8,15 +8,13 @@ use protocol::ids::{Offset, PartitionIndex, TopicIdPartition};
 use protocol::messages::locate_offsets_request::LocatePartition;
 use raft::TopicImage;
 
+pub use super::END;
 use super::histories::SourceHistories;
 use super::{Located, START, call_leaders, locate_offsets, partition_ids};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::source;
 use crate::mirrors::source::scan::MetadataScan;
 use crate::partition::mirror::services::SourcePartition;
-
-/// An offset that is located at a log's high watermark.
-pub const END: i64 = i64::MAX;
 
 impl Located {
     /// Whether all partitions of a topic are MIRRORING.
@@ -65,7 +63,7 @@ pub(in crate::mirrors) async fn raise_copy_limits(context: &MirrorContext, ends:
             requested.push((topic_id, limit));
         }
     }
-    call_leaders(context, requested).await;
+    call_leaders(context, requested, None).await;
 }
 
 /// Queries the source's high watermarks for all partitions of these mirror topics.

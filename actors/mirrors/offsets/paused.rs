@@ -1,34 +1,22 @@
 //! The part that paused topics take in a copy of offsets. One that has all of its source's records
 //! holds nothing back, and its own groups get their offsets too. One that lacks records still
 //! follows a reset of a group, unless the source may have lost data.
-//!
-//! No fetcher compares a paused log with the source's. The source may have lost records and
-//! written others since, so equal ends are not enough: it must also have the copy's last epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use mirror::patterns::PatternSet;
 use mirror::watermarks::{Watermark, Watermarks};
-use protocol::ids::{LeaderEpoch, TopicIdPartition};
-use protocol::messages::OffsetForLeaderEpochRequest;
-use protocol::messages::locate_offsets_response::LocatedOffset;
-use protocol::queries::EpochQuery;
+use protocol::ids::TopicIdPartition;
 use raft::{MetadataImage, TopicImage};
 
 use super::round_state::ComparedPauses;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::locate::ends::END;
+use crate::mirrors::locate::halted::{HaltedCopy, compare_epochs};
 use crate::mirrors::locate::locate_offsets;
-use crate::mirrors::source::SOURCE_TIMEOUT;
 use crate::mirrors::source::scan::MetadataScan;
 use crate::partition::mirror::services::SourcePartition;
-
-/// A paused copy: its high watermark, and the epoch of the record before that.
-struct PausedCopy {
-    partition: SourcePartition,
-    end: LocatedOffset,
-}
 
 /// The paused topics whose groups get offsets.
 pub(super) fn topics_with_offsets<'a>(
@@ -99,11 +87,11 @@ pub(super) async fn compare(
         let partition = SourcePartition::new(name, id.topic_id, id.partition);
         let leader = scan.leader(&partition).ok()?.broker?;
         let end = located.offsets.get(&(*id, END))?.clone();
-        (end.offset <= watermark.0).then_some((leader, PausedCopy { partition, end }))
+        (end.offset <= watermark.0).then_some((leader, HaltedCopy { partition, end }))
     });
 
     let mut intact = BTreeSet::new();
-    let mut by_leader: BTreeMap<i32, Vec<PausedCopy>> = BTreeMap::new();
+    let mut by_leader: BTreeMap<i32, Vec<HaltedCopy>> = BTreeMap::new();
     for (leader, copy) in candidates {
         // An empty log has no epoch, and no record that could differ.
         if copy.end.leader_epoch < 0 {
@@ -115,40 +103,9 @@ pub(super) async fn compare(
 
     let mut queries = Vec::new();
     for (leader, copies) in &by_leader {
-        queries.push(with_same_history(context, *leader, copies));
+        queries.push(compare_epochs(context, *leader, copies));
     }
-    intact.extend(join_all(queries).await.into_iter().flatten());
+    let compared = join_all(queries).await.into_iter().flatten();
+    intact.extend(compared.filter_map(|(id, reaches_end)| reaches_end.then_some(id)));
     ComparedPauses { complete: &complete & &intact, intact }
-}
-
-/// The copies whose last epoch reaches at least as far at the source's `leader`.
-async fn with_same_history(
-    context: &MirrorContext,
-    leader: i32,
-    copies: &[PausedCopy],
-) -> Vec<TopicIdPartition> {
-    let queries = copies.iter().map(|PausedCopy { partition, end }| EpochQuery {
-        topic: partition.topic.as_str(),
-        partition: partition.partition.0,
-        epoch: LeaderEpoch(end.leader_epoch),
-        current_epoch: LeaderEpoch::NONE,
-    });
-    let request = OffsetForLeaderEpochRequest::for_partitions(queries);
-    let Ok(response) = context.client.ask(leader, request, SOURCE_TIMEOUT).await else {
-        return Vec::new();
-    };
-
-    let mut epoch_ends = BTreeMap::new();
-    for topic in &response.topics {
-        for found in topic.partitions.iter().filter(|found| found.error_code == 0) {
-            epoch_ends.insert((topic.topic.as_str(), found.partition), found);
-        }
-    }
-    let confirmed = copies.iter().filter(|PausedCopy { partition, end }| {
-        // A broker may name its current epoch instead of the one whose end it reports.
-        epoch_ends.get(&(partition.topic.as_str(), partition.partition.0)).is_some_and(|found| {
-            found.leader_epoch >= end.leader_epoch && found.end_offset >= end.offset
-        })
-    });
-    confirmed.map(|copy| copy.partition.id()).collect()
 }

@@ -22,6 +22,9 @@ type Ids = BTreeSet<RecordId>;
 /// `group.consumer.session.timeout.ms`, and some time for a coordinator to load its groups.
 const REVIVED_SESSION: Duration = Duration::from_secs(45 + 15);
 
+/// How long an undisturbed mirror may take to notice that its source has lost records.
+const TIME_TO_NOTICE: Duration = Duration::from_secs(30);
+
 /// One step of a history.
 #[derive(Clone, Copy)]
 pub struct Event<'a> {
@@ -66,19 +69,6 @@ impl<'a> Event<'a> {
                 || original.is_some_and(|view| view.offsets.get(&group) == Some(&offset))
         };
         if is_forwarded { cluster.source() } else { cluster }
-    }
-
-    /// Whether a commit was forwarded for records that the source has lost, before their copy has
-    /// noticed that. The group is then like one of the source's own, whose offset has survived.
-    pub fn forwards_unnoticed_loss(&self, cluster: Cluster, consumption: &Consumption) -> bool {
-        let view = |cluster| self.before.get(cluster, consumption.partition);
-        let Some((copy, original)) = view(cluster).zip(view(cluster.source())) else {
-            return false;
-        };
-        let lost_from = copy.log.first_conflict(&original.log).unwrap_or(original.log.end);
-        self.keeper_of(cluster, consumption) != cluster
-            && lost_from < consumption.offset
-            && !copy.is(MirroringState::Failed)
     }
 }
 
@@ -127,6 +117,10 @@ pub struct Ledger {
     /// When those sessions have ended at the latest.
     revived_until: Option<Instant>,
     previous_step_end: Option<Instant>,
+    /// When the running copies have noticed every loss at the latest.
+    noticed_at: Option<Instant>,
+    /// Whether the last step began after that.
+    has_had_time_to_notice: bool,
     /// The clusters on which an operator has changed ACLs.
     pub has_own_acls: BTreeSet<Cluster>,
     pub has_skewed_clock: bool,
@@ -143,6 +137,8 @@ pub struct Faults {
     pub quirks: BTreeSet<Quirk>,
     /// Clusters with a stopped node or a slow link.
     degraded: BTreeSet<Cluster>,
+    /// Whether responses to a mirror may still be delayed.
+    has_delays: bool,
 }
 
 impl Faults {
@@ -177,6 +173,7 @@ impl Faults {
             HistoryStep::StopNode(cluster, _) | HistoryStep::SlowLink(cluster, ..) => {
                 self.degraded.insert(cluster);
             }
+            HistoryStep::Delay(..) => self.has_delays = true,
             HistoryStep::Reconnect => {
                 self.cuts.clear();
                 self.outages.clear();
@@ -240,6 +237,58 @@ impl Ledger {
         self.lossy_sources.contains(&cluster)
     }
 
+    /// Whether a commit was forwarded for records that the source has lost, before their copy
+    /// could notice that. The group is then like one of the source's own, whose offset survives.
+    pub fn forwards_unnoticed_loss(
+        &self,
+        event: &Event<'_>,
+        cluster: Cluster,
+        consumption: &Consumption,
+    ) -> bool {
+        let partition = consumption.partition;
+        let view = |cluster| event.before.get(cluster, partition);
+        let Some((copy, original)) = view(cluster).zip(view(cluster.source())) else {
+            return false;
+        };
+        // B also loses records when it is truncated.
+        let is_damaged = self.damaged.contains(&cluster.source())
+            || (cluster == Cluster::C && self.has_lossy_source(cluster));
+        // A topic that a start has adopted keeps its own id.
+        let is_same_topic = copy.topic_id == original.topic_id
+            || self.was_writable.contains(&(cluster, partition));
+        let lost_from = copy.log.first_conflict(&original.log).unwrap_or(original.log.end);
+
+        let is_halted = [event.before, event.after].iter().all(|observation| {
+            let view = observation.get(cluster, partition);
+            view.is_some_and(|view| {
+                view.is(MirroringState::Paused) || view.is(MirroringState::Failed)
+            })
+        });
+        let is_hidden = if is_halted {
+            original.log.seems_to_continue(&copy.log)
+        } else {
+            !self.has_had_time_to_notice
+        };
+        event.keeper_of(cluster, consumption) != cluster
+            && is_damaged
+            && is_same_topic
+            && lost_from < consumption.offset
+            && is_hidden
+    }
+
+    /// Any step but an application's or a wait may cause a loss, or interrupt the fetchers.
+    fn note_disturbances(&mut self, step: &HistoryStep) {
+        use HistoryStep::{Consume, Wait, Write};
+
+        let is_quiet = matches!(step, Write(..) | Consume(..) | Wait(..))
+            && !self.faults.has_delays
+            && Cluster::ALL.iter().all(|cluster| self.faults.is_healthy(*cluster));
+        self.has_had_time_to_notice = is_quiet && self.previous_step_end > self.noticed_at;
+        if !is_quiet {
+            self.noticed_at = Some(Instant::now() + TIME_TO_NOTICE);
+        }
+    }
+
     fn note_loss(&mut self, cluster: Cluster) {
         self.lossy_sources.extend(Cluster::ALL.iter().filter(|copy| copy.source() == cluster));
     }
@@ -274,6 +323,7 @@ impl Ledger {
     }
 
     pub fn update(&mut self, event: &Event<'_>) {
+        self.note_disturbances(event.step);
         self.note_sessions(event.step);
         if event.is_done() {
             self.faults.update(event.step);
@@ -428,7 +478,7 @@ impl Ledger {
         let Consumption { group, partition, answer, .. } = *consumption;
         let keeper = event.keeper_of(cluster, consumption);
         if answer == ErrorCode::None {
-            let is_valid = !event.forwards_unnoticed_loss(cluster, consumption);
+            let is_valid = !self.forwards_unnoticed_loss(event, cluster, consumption);
             self.last_commit.insert((group, partition), is_valid.then_some(keeper));
             self.has_committed.insert(cluster);
             // No commit in a copy moves a group to a cluster that forwards.

@@ -213,6 +213,15 @@ impl Log {
         table
     }
 
+    /// Whether ends and leader epochs give no sign that this log has lost records of its `copy`.
+    pub fn seems_to_continue(&self, copy: &Log) -> bool {
+        let has_later_epoch = copy.records.last_key_value().is_some_and(|(offset, last)| {
+            let mut records = self.records.range(..=*offset);
+            records.any(|(_, record)| record.leader_epoch > last.leader_epoch)
+        });
+        self.end >= copy.end && !has_later_epoch
+    }
+
     /// The first offset at which both logs have a record, but not the same one.
     pub fn first_conflict(&self, other: &Log) -> Option<i64> {
         let differs = |(offset, record): &(&i64, &StoredRecord)| {

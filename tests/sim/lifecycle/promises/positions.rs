@@ -63,7 +63,7 @@ impl Promise for Positions {
         self.trials.update(event);
         let mut violations = Vec::new();
         if let Some((cluster, consumption)) = event.consumption() {
-            self.note(event, cluster, consumption);
+            self.note(event, ledger, cluster, consumption);
             violations.extend(self.check_member(event, cluster, consumption));
         }
 
@@ -105,13 +105,19 @@ impl Promise for Positions {
 }
 
 impl Positions {
-    fn note(&mut self, event: &Event<'_>, cluster: Cluster, consumption: &Consumption) {
+    fn note(
+        &mut self,
+        event: &Event<'_>,
+        ledger: &Ledger,
+        cluster: Cluster,
+        consumption: &Consumption,
+    ) {
         let Consumption { group, partition, offset, answer, .. } = *consumption;
         if !self.trials.has_taken(event.step) {
             self.finished.entry(group).or_default().extend(&consumption.finished);
         }
         let keeper = event.keeper_of(cluster, consumption);
-        if event.forwards_unnoticed_loss(cluster, consumption)
+        if ledger.forwards_unnoticed_loss(event, cluster, consumption)
             && let Some(original) = event.after.get(keeper, partition)
         {
             let passed = original.log.records.range(..offset).map(|(_, record)| record.id);

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use coordinator::standby::offset_call::{OffsetFailure, Positions};
 use protocol::ids::{TopicId, TopicIdPartition};
-use tokio::time::timeout;
 
 use super::{SourceGroup, TIMEOUT};
-use crate::mirrors::locate::{self, Located};
+use crate::mirrors::locate::ends::END;
+use crate::mirrors::locate::{self, Located, halted};
 use crate::mirrors::source;
 
-/// How long a commit waits for the leaders of logs that were always copies. It must not fail only
+/// How long a commit waits for each leader of logs that were always copies. It must not fail only
 /// because one of them is down.
 const LEADER_WAIT: Duration = Duration::from_millis(250);
 
@@ -32,14 +32,14 @@ impl SourceGroup<'_> {
         let ids = positions.keys().copied().filter(|id| self.topics.contains(&id.topic_id));
         let in_doubt: Vec<_> = ids.clone().filter(|id| self.may_have_own_records(*id)).collect();
         let wait = if in_doubt.is_empty() { LEADER_WAIT } else { TIMEOUT };
-        let wanted = ids.map(|id| (id, Vec::new())).collect();
-        let locating = Box::pin(locate::locate_offsets(&self.context, wanted));
-        let logs = timeout(wait, locating).await.unwrap_or_default();
+        let wanted = ids.map(|id| (id, vec![END])).collect();
+        let logs =
+            Box::pin(locate::locate_offsets_within(&self.context, wanted, Some(wait))).await;
         if logs.may_have_lost_records || in_doubt.iter().any(|id| !logs.copies.contains_key(id)) {
             return Err(RETRY);
         }
 
-        let mut lost = Box::pin(self.recreated_topics(&logs)).await?;
+        let mut lost = Box::pin(self.unconfirmed_topics(&logs)).await?;
         lost.extend(logs.with_lost_records);
         let mut forwardable = positions.clone();
         forwardable
@@ -47,23 +47,35 @@ impl SourceGroup<'_> {
         if forwardable.is_empty() && !lost.is_empty() { Err(RETRY) } else { Ok(forwardable) }
     }
 
-    /// The failed topics whose names belong to new topics at the source. Older versions of
-    /// OffsetCommit have no topic ids, so the source would not refuse them.
-    async fn recreated_topics(&self, logs: &Located) -> Result<BTreeSet<TopicId>, OffsetFailure> {
-        let halted: BTreeSet<_> = logs.halted_starts.keys().map(|id| id.topic_id).collect();
-        let topics = halted.into_iter().filter_map(|id| self.image.topics.by_id(id));
+    /// The topics with a log that does not fetch, and that the source is not known to continue.
+    /// That includes those whose names belong to new topics there: older versions of OffsetCommit
+    /// have no topic ids, so the source would not refuse them.
+    async fn unconfirmed_topics(
+        &self,
+        logs: &Located,
+    ) -> Result<BTreeSet<TopicId>, OffsetFailure> {
+        let ids = logs.halted_starts.keys().chain(logs.halted_ends.keys());
+        let ids: BTreeSet<_> = ids.map(|id| id.topic_id).collect();
+        let topics = ids.into_iter().filter_map(|id| self.image.topics.by_id(id));
         let names: Vec<_> = topics.map(|topic| topic.name.clone()).collect();
         if names.is_empty() {
             return Ok(BTreeSet::new());
         }
 
         let scan = source::scan(&self.context.client, Some(&names), TIMEOUT).await;
-        let listing = scan.map_err(|_| OffsetFailure::Unreachable)?.listing();
+        let scan = scan.map_err(|_| OffsetFailure::Unreachable)?;
+        let listing = scan.listing();
         let recreated = listing.topics.iter().filter_map(|(name, listed)| {
             let id = self.image.topics.id_of(name)?;
             (!self.image.may_be_same_topic(id, listed.topic_id)).then_some(id)
         });
-        Ok(recreated.collect())
+        let mut unconfirmed: BTreeSet<_> = recreated.collect();
+
+        let scan = scan.with_local_ids(self.image);
+        let continued = halted::are_continued(&self.context, &scan, &logs.halted_ends).await;
+        let others = logs.halted_ends.keys().filter(|id| continued.get(*id) != Some(&true));
+        unconfirmed.extend(others.map(|id| id.topic_id));
+        Ok(unconfirmed)
     }
 
     /// Whether the image leaves open that a partition's log still has records that were written
@@ -72,7 +84,8 @@ impl SourceGroup<'_> {
         let Some(topic) = self.image.topics.by_id(id.topic_id) else { return false };
         let Some(partition) = self.image.topics.partition(id) else { return false };
         let was_writable = topic.adopted_after_start() || partition.stop.last().is_some();
-        // The leader of a paused partition does not report whether it has a copy.
+        // The leader of a paused partition does not report whether it has a copy. Its log is
+        // compared with the source's instead.
         let is_paused_copy =
             !topic.is_active_in(self.context.mirror()) && partition.history.has_copied_offsets;
         self.topics.contains(&topic.id)

@@ -27,9 +27,10 @@ use crate::mirrors::context::MirrorContext;
 use crate::mirrors::guard;
 use crate::mirrors::locate::ends::{END, query_ends};
 use crate::mirrors::locate::histories::SourceHistories;
-use crate::mirrors::locate::locate_offsets;
+use crate::mirrors::locate::{halted, locate_offsets};
 use crate::mirrors::source::scan::MetadataScan;
 use crate::mirrors::source::{self, check_cluster};
+use crate::partition::mirror::services::SourcePartition;
 
 /// How long a read waits for the logs here to reach its offsets. After that, its client retries.
 const LOG_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -164,7 +165,8 @@ impl SourceGroup<'_> {
     }
 
     /// Keeps a consumer from moving forward past records that the source has replaced. The
-    /// consumer waits until the logs are compared, and keeps its offset here if they differ.
+    /// consumer waits until the logs are compared, and keeps its offset here if they differ, or
+    /// if the source has no leader to compare them with.
     async fn remove_other_histories(&self, positions: &mut Positions, local: &LocalPositions) {
         let is_ahead =
             |id: &&TopicIdPartition| positions[*id].offset > local[*id].position.offset.max(0);
@@ -173,22 +175,44 @@ impl SourceGroup<'_> {
             return;
         }
 
-        let histories = match query_source(&self.context, self.image, &ahead).await {
-            Some((scan, ends)) => SourceHistories::of(&self.context, &scan, &ends),
+        let queried = query_source(&self.context, self.image, &ahead).await;
+        let histories = match &queried {
+            Some((scan, ends)) => SourceHistories::of(&self.context, scan, ends),
             None => SourceHistories::now(),
         };
+        let scan = queried.map(|(scan, _)| scan);
         let wanted = ahead.iter().map(|id| (*id, vec![END])).collect();
         let logs = locate_offsets(&self.context, wanted).await;
+        let continued = match &scan {
+            Some(scan) => halted::are_continued(&self.context, scan, &logs.halted_ends).await,
+            None => BTreeMap::new(),
+        };
+
         for id in ahead {
             let is_copy = logs.copies.contains_key(&id);
-            if !is_copy && logs.with_lost_records.contains(&id.topic_id) {
-                positions.insert(id, local[&id].position.clone());
-            } else if logs.is_unconfirmed(id, &histories)
-                || (!is_copy && logs.may_have_lost_records)
-            {
+            let differs = continued.get(&id) == Some(&false)
+                || (!is_copy && logs.with_lost_records.contains(&id.topic_id));
+            let is_unknown = logs.is_unconfirmed(id, &histories)
+                || (logs.halted_ends.contains_key(&id) && !continued.contains_key(&id))
+                || (!is_copy && logs.may_have_lost_records);
+            let here = &local[&id].position;
+            // Without an offset, the consumer might reset to the end.
+            let falls_back = is_unknown
+                && here.offset >= 0
+                && scan.as_ref().is_some_and(|scan| self.lacks_leader(scan, id));
+            if differs || falls_back {
+                positions.insert(id, here.clone());
+            } else if is_unknown {
                 positions.remove(&id);
             }
         }
+    }
+
+    /// Whether no broker of the source leads this partition, or the source no longer has it.
+    fn lacks_leader(&self, scan: &MetadataScan, id: TopicIdPartition) -> bool {
+        let Some(name) = self.image.topics.name_of(id.topic_id) else { return false };
+        let partition = SourcePartition::new(name.clone(), id.topic_id, id.partition);
+        scan.leader(&partition).ok().and_then(|leader| leader.broker).is_none()
     }
 
     /// Returns the partitions whose logs here have reached neither their position nor the source's

@@ -1,0 +1,95 @@
+//! Compares logs that no fetcher compares with the source's. The source may have lost records and
+//! written others since, so equal ends are not enough: it must also have the copy's last epoch.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
+use protocol::messages::OffsetForLeaderEpochRequest;
+use protocol::messages::locate_offsets_response::LocatedOffset;
+use protocol::queries::EpochQuery;
+
+use crate::mirrors::context::MirrorContext;
+use crate::mirrors::source::scan::MetadataScan;
+use crate::mirrors::source::{self, SOURCE_TIMEOUT};
+use crate::partition::mirror::services::SourcePartition;
+
+/// A copy that does not fetch: its high watermark, and the epoch of the record before that.
+pub(in crate::mirrors) struct HaltedCopy {
+    pub(in crate::mirrors) partition: SourcePartition,
+    pub(in crate::mirrors) end: LocatedOffset,
+}
+
+/// Whether the source continues each log that ends at one of these `ends`. A partition is missing
+/// if its leader at the source has not answered.
+pub(in crate::mirrors) async fn are_continued(
+    context: &MirrorContext,
+    scan: &MetadataScan,
+    ends: &BTreeMap<TopicIdPartition, LocatedOffset>,
+) -> BTreeMap<TopicIdPartition, bool> {
+    let image = context.host.image();
+    let mut continued = BTreeMap::new();
+    let mut without_epoch = Vec::new();
+    let mut by_leader: BTreeMap<i32, Vec<HaltedCopy>> = BTreeMap::new();
+    for (id, end) in ends {
+        let Some(name) = image.topics.name_of(id.topic_id) else { continue };
+        let partition = SourcePartition::new(name.clone(), id.topic_id, id.partition);
+        if end.offset == 0 {
+            continued.insert(*id, true);
+        } else if end.leader_epoch < 0 {
+            without_epoch.push(partition);
+        } else if let Some(leader) = scan.leader(&partition).ok().and_then(|found| found.broker) {
+            by_leader.entry(leader).or_default().push(HaltedCopy { partition, end: end.clone() });
+        }
+    }
+
+    let mut queries = Vec::new();
+    for (leader, copies) in &by_leader {
+        queries.push(compare_epochs(context, *leader, copies));
+    }
+    continued.extend(join_all(queries).await.into_iter().flatten());
+
+    if !without_epoch.is_empty() {
+        let client = &context.client;
+        let found =
+            source::log_ends_at_leaders(client, scan, &without_epoch, SOURCE_TIMEOUT).await;
+        for id in without_epoch.iter().map(SourcePartition::id) {
+            if let Some(end) = found.get(&id).filter(|end| **end >= Offset::ZERO) {
+                continued.insert(id, end.0 >= ends[&id].offset);
+            }
+        }
+    }
+    continued
+}
+
+/// Whether each copy's last epoch reaches at least as far at the source's `leader`, if it answers.
+pub(in crate::mirrors) async fn compare_epochs(
+    context: &MirrorContext,
+    leader: i32,
+    copies: &[HaltedCopy],
+) -> Vec<(TopicIdPartition, bool)> {
+    let queries = copies.iter().map(|HaltedCopy { partition, end }| EpochQuery {
+        topic: partition.topic.as_str(),
+        partition: partition.partition.0,
+        epoch: LeaderEpoch(end.leader_epoch),
+        current_epoch: LeaderEpoch::NONE,
+    });
+    let request = OffsetForLeaderEpochRequest::for_partitions(queries);
+    let Ok(response) = context.client.ask(leader, request, SOURCE_TIMEOUT).await else {
+        return Vec::new();
+    };
+
+    let mut epoch_ends = BTreeMap::new();
+    for topic in &response.topics {
+        for found in topic.partitions.iter().filter(|found| found.error_code == 0) {
+            epoch_ends.insert((topic.topic.as_str(), found.partition), found);
+        }
+    }
+    let compared = copies.iter().filter_map(|HaltedCopy { partition, end }| {
+        let found = epoch_ends.get(&(partition.topic.as_str(), partition.partition.0))?;
+        // A broker may name its current epoch instead of the one whose end it reports.
+        let reaches_end = found.leader_epoch >= end.leader_epoch && found.end_offset >= end.offset;
+        Some((partition.id(), reaches_end))
+    });
+    compared.collect()
+}
