@@ -3,6 +3,7 @@
 //! be applied to them.
 
 pub(super) mod ends;
+pub(super) mod epochs;
 pub(super) mod halted;
 pub(super) mod histories;
 

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
-use protocol::messages::OffsetForLeaderEpochRequest;
 use protocol::messages::locate_offsets_response::LocatedOffset;
-use protocol::queries::EpochQuery;
 
+use super::epochs::{EpochProbe, ask_leader};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::source::scan::MetadataScan;
 use crate::mirrors::source::{self, SOURCE_TIMEOUT};
@@ -68,28 +67,20 @@ pub(in crate::mirrors) async fn compare_epochs(
     leader: i32,
     copies: &[HaltedCopy],
 ) -> Vec<(TopicIdPartition, bool)> {
-    let queries = copies.iter().map(|HaltedCopy { partition, end }| EpochQuery {
-        topic: partition.topic.as_str(),
-        partition: partition.partition.0,
-        epoch: LeaderEpoch(end.leader_epoch),
-        current_epoch: LeaderEpoch::NONE,
-    });
-    let request = OffsetForLeaderEpochRequest::for_partitions(queries);
-    let Ok(response) = context.client.ask(leader, request, SOURCE_TIMEOUT).await else {
-        return Vec::new();
-    };
-
-    let mut epoch_ends = BTreeMap::new();
-    for topic in &response.topics {
-        for found in topic.partitions.iter().filter(|found| found.error_code == 0) {
-            epoch_ends.insert((topic.topic.as_str(), found.partition), found);
-        }
+    let mut probes = BTreeMap::new();
+    for HaltedCopy { partition, end } in copies {
+        let probe = EpochProbe {
+            id: partition.id(),
+            topic: partition.topic.clone(),
+            leader,
+            current_epoch: LeaderEpoch::NONE,
+            epoch: LeaderEpoch(end.leader_epoch),
+            offset: Offset(end.offset),
+        };
+        probes.insert(probe.id, probe);
     }
-    let compared = copies.iter().filter_map(|HaltedCopy { partition, end }| {
-        let found = epoch_ends.get(&(partition.topic.as_str(), partition.partition.0))?;
-        // A broker may name its current epoch instead of the one whose end it reports.
-        let reaches_end = found.leader_epoch >= end.leader_epoch && found.end_offset >= end.offset;
-        Some((partition.id(), reaches_end))
-    });
-    compared.collect()
+
+    let asked: Vec<_> = probes.values().collect();
+    let answers = ask_leader(context, leader, &asked).await;
+    answers.into_iter().map(|(id, epoch)| (id, epoch == Some(probes[&id].epoch))).collect()
 }

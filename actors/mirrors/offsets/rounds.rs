@@ -33,6 +33,7 @@ use super::round_state::{ComparedPauses, OffsetRound};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::Error;
 use crate::mirrors::locate::ends::query_ends;
+use crate::mirrors::locate::epochs::{reaching_epochs, with_same_history};
 use crate::mirrors::locate::histories::SourceHistories;
 use crate::mirrors::locate::{self, Located};
 use crate::mirrors::offsets::groups::{GroupOffsets, SourceGroups, SourceOffset};
@@ -193,6 +194,7 @@ async fn advance(
     let newest =
         OffsetRound::read(context, image_before_read, config, groups, began_at, last).await?;
     let ComparedPauses { intact, complete } = newest.pauses.clone();
+    let intact_ends = Box::pin(probe_new_leaders(context, &newest.histories)).await;
     let CopyStatus { copies, mut holdup } =
         await_copies(context, &newest.watermarks, Some(&newest.histories), &complete, purpose)
             .await;
@@ -206,7 +208,7 @@ async fn advance(
     let (round, pending_since) = {
         let mut pending = pending.lock();
         // The pending round is discarded if either cluster may have lost records since its read.
-        pending.take_if(|round| round.histories.has_election_before(&newest.histories));
+        pending.take_if(|round| !round.histories.update(&newest.histories, &intact_ends));
         pending.take_if(|round| !round.watermarks.update(&newest.watermarks));
         pending.take_if(|round| round.was_truncated(&image));
         let older = pending.take_if(|round| holdup_of(round).is_none());
@@ -231,6 +233,7 @@ async fn advance(
         };
         (released.or(older), pending.as_ref().map(|round| round.began_at))
     };
+    Box::pin(date_pending_round(context)).await;
     if let Some(round) = round.as_ref().filter(|round| !round.offset_topic_ends.0.is_empty()) {
         locate::ends::raise_copy_limits(context, &round.offset_topic_ends).await;
         if holdup.is_none() && !matches!(purpose, OffsetSyncReason::Periodic) {
@@ -246,6 +249,31 @@ async fn advance(
         intact_pauses: intact,
         log_starts: copies.log_starts(),
     })
+}
+
+/// The partitions whose new leaders still have the history of the pending round.
+async fn probe_new_leaders(
+    context: &MirrorContext,
+    newest: &SourceHistories,
+) -> BTreeSet<TopicIdPartition> {
+    let pending = &context.shared.syncs.rounds.pending;
+    let probes = pending.lock().as_ref().map(|round| round.histories.election_probes(newest));
+    with_same_history(context, &probes.unwrap_or_default()).await
+}
+
+/// Finds the epochs at the pending round's watermarks, so that it can outlast elections.
+async fn date_pending_round(context: &MirrorContext) {
+    let pending = &context.shared.syncs.rounds.pending;
+    let taken = pending
+        .lock()
+        .as_mut()
+        .map(|round| (round.began_at, round.histories.take_dating_probes()));
+    let Some((began_at, probes)) = taken else { return };
+
+    let epochs = reaching_epochs(context, &probes).await;
+    if let Some(round) = pending.lock().as_mut().filter(|round| round.began_at == began_at) {
+        round.histories.date(&epochs);
+    }
 }
 
 /// How far the mirror's partitions have been copied.

@@ -1,0 +1,81 @@
+//! Asks the source's leaders where epochs end. A log in which an epoch still reaches an offset has
+//! the same history up to there.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition, TopicName};
+use protocol::messages::OffsetForLeaderEpochRequest;
+use protocol::queries::EpochQuery;
+
+use crate::mirrors::context::MirrorContext;
+use crate::mirrors::source::SOURCE_TIMEOUT;
+
+/// The question whether `epoch` reaches `offset` in the log of a partition's `leader`.
+pub(in crate::mirrors) struct EpochProbe {
+    pub id: TopicIdPartition,
+    pub topic: TopicName,
+    pub leader: i32,
+    /// The epoch in which the leader must answer, if that matters.
+    pub current_epoch: LeaderEpoch,
+    pub epoch: LeaderEpoch,
+    pub offset: Offset,
+}
+
+/// The partitions whose leaders confirm that they have the epoch, and that it reaches the offset.
+pub(in crate::mirrors) async fn with_same_history(
+    context: &MirrorContext,
+    probes: &[EpochProbe],
+) -> BTreeSet<TopicIdPartition> {
+    let reaching = reaching_epochs(context, probes).await;
+    let confirmed = probes.iter().filter(|probe| reaching.get(&probe.id) == Some(&probe.epoch));
+    confirmed.map(|probe| probe.id).collect()
+}
+
+/// Each log's last epoch that is not above the probed one, if it reaches the offset.
+pub(in crate::mirrors) async fn reaching_epochs(
+    context: &MirrorContext,
+    probes: &[EpochProbe],
+) -> BTreeMap<TopicIdPartition, LeaderEpoch> {
+    let mut by_leader: BTreeMap<i32, Vec<&EpochProbe>> = BTreeMap::new();
+    for probe in probes {
+        by_leader.entry(probe.leader).or_default().push(probe);
+    }
+
+    let mut queries = Vec::new();
+    for (leader, probes) in &by_leader {
+        queries.push(ask_leader(context, *leader, probes));
+    }
+    let answers = join_all(queries).await.into_iter().flatten();
+    answers.filter_map(|(id, epoch)| Some((id, epoch?))).collect()
+}
+
+/// Like [`reaching_epochs`], for one leader. A partition is missing only if it has no answer.
+pub(super) async fn ask_leader(
+    context: &MirrorContext,
+    leader: i32,
+    probes: &[&EpochProbe],
+) -> Vec<(TopicIdPartition, Option<LeaderEpoch>)> {
+    let request = OffsetForLeaderEpochRequest::for_partitions(probes.iter().map(|probe| {
+        let EpochProbe { id, epoch, current_epoch, .. } = **probe;
+        EpochQuery { topic: probe.topic.as_str(), partition: id.partition.0, epoch, current_epoch }
+    }));
+    let Ok(response) = context.client.ask(leader, request, SOURCE_TIMEOUT).await else {
+        return Vec::new();
+    };
+
+    let mut epoch_ends = BTreeMap::new();
+    for topic in &response.topics {
+        for found in topic.partitions.iter().filter(|found| found.error_code == 0) {
+            epoch_ends.insert((topic.topic.as_str(), found.partition), found);
+        }
+    }
+    let reaching = probes.iter().filter_map(|probe| {
+        let found = epoch_ends.get(&(probe.topic.as_str(), probe.id.partition.0))?;
+        // A broker may name its current epoch instead of the one whose end it reports.
+        let epoch = LeaderEpoch(found.leader_epoch).min(probe.epoch);
+        let reaches = epoch.0 >= 0 && found.end_offset >= probe.offset.0;
+        Some((probe.id, reaches.then_some(epoch)))
+    });
+    reaching.collect()
+}
