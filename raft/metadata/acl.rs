@@ -1,7 +1,7 @@
 //! Access control lists, with the semantics of Kafka's StandardAuthorizer (KIP-801). This file has
 //! their vocabulary and records; the numbers are Kafka's, on the wire and in the metadata log.
 
-mod closed_copies;
+pub mod closed_copies;
 mod copies;
 mod denials;
 mod filter;
@@ -20,7 +20,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::numbered::numbered;
-pub use closed_copies::{lifted_denials, placeholders_for};
 pub(crate) use denials::DenialsImage;
 pub use denials::{KeptDenials, MirrorDenial};
 pub use image::{AclCaller, AclsImage};

@@ -12,6 +12,7 @@ use protocol::ids::TopicName;
 use protocol::messages::record_mirror_acls_request::SourceAcl;
 use protocol::messages::{DescribeAclsRequest, DescribeAclsResponse, RecordMirrorAclsRequest};
 use raft::MetadataImage;
+use raft::acl::closed_copies::{lifted_denials, placeholders_for};
 use raft::acl::{Acl, Permission, ResourceType};
 
 use super::denials;
@@ -148,7 +149,7 @@ async fn keep_copies_closed(
     request: &mut RecordMirrorAclsRequest,
 ) -> Result<BTreeSet<Acl>, Error> {
     let host = &context.host;
-    let mut closing = raft::acl::lifted_denials(&host.image(), context.mirror(), theirs);
+    let mut closing = lifted_denials(&host.image(), context.mirror(), theirs);
     if !closing.is_empty() {
         // The topics are listed after the ACLs, because both are often deleted together.
         let names: BTreeSet<_> = closing.iter().map(|acl| acl.name.as_str()).collect();
@@ -166,7 +167,7 @@ async fn keep_copies_closed(
 
     let authorizer = host.config.authorizer.as_ref();
     if authorizer.is_some_and(|authorizer| authorizer.allow_everyone_if_no_acl_found) {
-        let placeholders = raft::acl::placeholders_for(&host.image(), request)?;
+        let placeholders = placeholders_for(&host.image(), request)?;
         request.acls.extend(placeholders.iter().cloned().map(SourceAcl::from));
         closing.extend(placeholders);
     }
