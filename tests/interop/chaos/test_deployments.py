@@ -72,12 +72,12 @@ def test_service_that_cannot_run_twice_is_told_so_and_not_failed(run, variant, r
 
 
 def test_exit_that_loses_nothing_is_in_the_verdict_and_both_reports(run, tmp_path):
-    done = run("exits_at_a_revocation", "--only", "rebalance", "--wait", "2s")
+    done = run("exits_at_a_failed_commit", "--only", "commit-fails", "--wait", "2s")
     assert done.code == 0, str(done)
-    assert "exited by itself 1 time, in rebalance" in done.verdict["summary"], str(done)
-    line = "| cannot give up 3 partitions, <oops> password=HIDDEN"
+    assert "exited by itself 1 time, in commit-fails" in done.verdict["summary"], str(done)
+    line = "| cannot commit, <oops> password=HIDDEN"
     [only] = done.verdict["exits"]
     assert (only["status"], only["last_lines"][-1]) == ("exit status: 3", line)
     [case] = ElementTree.parse(tmp_path / "report/junit.xml").iter("testcase")
     assert line in case.find("system-out").text
-    assert "3 partitions, &lt;oops&gt;" in (tmp_path / "report/report.html").read_text()
+    assert "cannot commit, &lt;oops&gt;" in (tmp_path / "report/report.html").read_text()

@@ -10,6 +10,7 @@ import signal
 import socket
 import sys
 
+from confluent_kafka import KafkaException
 from pipeline import Invoices, batches, commit, correct_with_transactions, subscribe
 
 IS_CURED = sys.argv[-1] == "cured"
@@ -56,18 +57,16 @@ def pauses_what_it_has_lost():
     bill(consumer)
 
 
-def exits_at_a_revocation():
+def exits_at_a_failed_commit():
     """It loses nothing by that."""
     consumer, invoices = subscribe(), Invoices()
-
-    def on_revoke(_consumer, partitions):
-        print(f"cannot give up {len(partitions)} partitions, <oops> password=hush")
-        os._exit(3)
-
-    consumer.subscribe(["orders"], on_revoke=on_revoke)
     for orders in batches(consumer):
         invoices.store(orders)
-        commit(consumer)
+        try:
+            consumer.commit(asynchronous=False)
+        except KafkaException:
+            print("cannot commit, <oops> password=hush")
+            os._exit(3)
 
 
 def has_a_fixed_port():
