@@ -221,7 +221,7 @@ def load_first(inspect_order=lambda _order: None, is_loaded=None):
         if end > max(committed.offset, 0):
             ends[committed.partition] = end
     waiting = []
-    while ends and (order := consumer.poll(60 if is_loaded else 2)):
+    while ends and (order := consumer.poll(60 if is_loaded else 2)) is not None:
         inspect_order(order)
         waiting.append(order)
         if is_loaded and is_loaded(order, ends.get(order.partition(), 0)):
