@@ -135,8 +135,17 @@ impl SourceHistories {
         id: TopicIdPartition,
         fetch: ReportedFetch,
     ) -> bool {
-        let has_same_leader =
-            self.ends.get(&id).is_some_and(|end| end.leadership == fetch.leadership);
+        let end = self.ends.get(&id);
+        // A later leader may have replaced records. It counts once `update` has taken it over.
+        if let Some(end) = end
+            && end.offset > Offset::ZERO
+            && end.leadership.epoch != LeaderEpoch::NONE
+            && fetch.leadership.epoch > end.leadership.epoch
+        {
+            return false;
+        }
+
+        let has_same_leader = end.is_some_and(|end| end.leadership == fetch.leadership);
         let connected_at = self.connected_at.get(&fetch.leadership.broker);
         let unchanged_since = connected_at.filter(|_| has_same_leader).unwrap_or(&self.read_at);
         fetch.was_sent_after(*unchanged_since)
@@ -239,6 +248,20 @@ mod tests {
         assert!(!confirms(LEADER, 1_100), "the broker may have been restored");
         assert!(!confirms(PREDECESSOR, 100));
         assert!(confirms(PREDECESSOR, 99), "sent after the read");
+    }
+
+    #[test]
+    fn fetch_from_a_later_leader_confirms_only_after_its_probe() {
+        let mut earlier = read_from(PREDECESSOR);
+        let later = read_from(LEADER);
+        let queried_at = later.read_at + Duration::from_secs(1);
+        let fetch = ReportedFetch { leadership: LEADER, queried_at, age_ms: 0 };
+
+        assert!(earlier.update(&SourceHistories::now(), &BTreeSet::new()));
+        assert!(!earlier.is_confirmed_by(ID, fetch));
+
+        assert!(earlier.update(&later, &[ID].into()));
+        assert!(earlier.is_confirmed_by(ID, fetch));
     }
 
     #[test]
