@@ -59,7 +59,7 @@ pub(super) struct Located {
     pub(super) copies: BTreeMap<TopicIdPartition, CopyState>,
     /// Where the logs begin that have failed or are paused, and are not known to be copies.
     pub(super) halted_starts: BTreeMap<TopicIdPartition, Offset>,
-    /// Where the logs end that do not fetch, if [`END`] was located in them.
+    /// Where the logs end that do not fetch or have yet to, if [`END`] was located in them.
     pub(super) halted_ends: BTreeMap<TopicIdPartition, LocatedOffset>,
     /// Why nodes did not respond.
     pub(super) errors: Vec<Error>,
@@ -188,8 +188,9 @@ async fn call_leaders(
                 } else if found.log_start_offset >= 0 {
                     located.halted_starts.insert(id, Offset(found.log_start_offset));
                 }
+                let is_fetching = found.is_mirroring && found.confirmation_age_ms != i64::MAX;
                 for (offset, position) in partition.offsets.into_iter().zip(found.offsets) {
-                    if offset == END && !found.is_mirroring {
+                    if offset == END && !is_fetching {
                         located.halted_ends.insert(id, position.clone());
                     }
                     if found.error_code == 0 {

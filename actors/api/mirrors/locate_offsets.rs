@@ -43,9 +43,15 @@ async fn refusal(
     id: TopicIdPartition,
     requested: &LocatePartition,
 ) -> LocatedPartition {
-    let halted = view_if_halted(broker, id).await;
+    let state = leader_state(broker, id).await;
+    let view = leader_view(broker, id).filter(|_| {
+        !matches!(state, None | Some(MirroringState::Stopping | MirroringState::Stopped))
+    });
+    // Such a log may stay as it is until it is stopped.
+    let is_halted = matches!(state, Some(MirroringState::Failed | MirroringState::Paused));
+    let halted = view.as_ref().filter(|_| is_halted);
     // Only the end means something here: the caller can compare it with the source.
-    let with_end = halted.as_ref().filter(|_| requested.offsets == [i64::MAX]);
+    let with_end = view.as_ref().filter(|_| requested.offsets == [i64::MAX]);
     let diverged = copies::stored_state(broker, id).await.filter(|row| row.has_diverged);
     let reason = diverged.as_ref().and_then(|row| row.reason.as_ref());
     LocatedPartition {
@@ -53,17 +59,15 @@ async fn refusal(
         error_code: ErrorCode::NotLeaderOrFollower.code(),
         has_lost_records: reason.is_some_and(Problem::is_loss_of_records),
         may_have_lost_records: diverged.is_some_and(|row| row.attempt >= 0),
-        log_start_offset: halted.as_ref().map_or(-1, |view| view.log_start().0),
+        log_start_offset: halted.map_or(-1, |view| view.log_start().0),
         offsets: with_end.map(|view| locate(view, i64::MAX)).into_iter().collect(),
         ..LocatedPartition::default()
     }
 }
 
-/// The log of a partition that may stay as it is until it is stopped.
-async fn view_if_halted(broker: &Broker, id: TopicIdPartition) -> Option<Arc<ReadView>> {
+async fn leader_state(broker: &Broker, id: TopicIdPartition) -> Option<MirroringState> {
     let report = leader_report(&broker.partitions.get(&id)?).await?;
-    let is_halted = matches!(report.state, MirroringState::Failed | MirroringState::Paused);
-    leader_view(broker, id).filter(|_| is_halted)
+    Some(report.state)
 }
 
 fn leader_view(broker: &Broker, id: TopicIdPartition) -> Option<Arc<ReadView>> {

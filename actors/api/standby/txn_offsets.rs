@@ -133,7 +133,12 @@ async fn forward(context: &RequestContext, offsets: ForwardedOffsets, codes: Vec
     let sources = SourceTransactions::new(&context.broker.host, &context.broker.mirrors);
     let mut answer = None;
     if codes.iter().all(|code| **code == 0) {
-        let call = sources.commit_offsets(&offsets.mirror, offsets.request);
+        let call = async {
+            if !sources.may_forward(&offsets.mirror, &offsets.request).await {
+                return None;
+            }
+            sources.commit_offsets(&offsets.mirror, offsets.request).await
+        };
         answer = timeout(SOURCE_TIMEOUT, call).await.ok().flatten();
     }
     let result = match answer {

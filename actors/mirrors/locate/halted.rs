@@ -2,29 +2,32 @@
 //! written others since, so equal ends are not enough: it must also have the copy's last epoch.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 use protocol::messages::locate_offsets_response::LocatedOffset;
+use tokio::time::timeout;
 
 use super::epochs::{EpochProbe, ask_leader};
 use crate::mirrors::context::MirrorContext;
+use crate::mirrors::source;
 use crate::mirrors::source::scan::MetadataScan;
-use crate::mirrors::source::{self, SOURCE_TIMEOUT};
 use crate::partition::mirror::services::SourcePartition;
 
 /// A copy that does not fetch: its high watermark, and the epoch of the record before that.
-pub(in crate::mirrors) struct HaltedCopy {
-    pub(in crate::mirrors) partition: SourcePartition,
-    pub(in crate::mirrors) end: LocatedOffset,
+struct HaltedCopy {
+    partition: SourcePartition,
+    end: LocatedOffset,
 }
 
 /// Whether the source continues each log that ends at one of these `ends`. A partition is missing
-/// if its leader at the source has not answered.
+/// if its leader at the source has not answered within `wait`.
 pub(in crate::mirrors) async fn are_continued(
     context: &MirrorContext,
     scan: &MetadataScan,
     ends: &BTreeMap<TopicIdPartition, LocatedOffset>,
+    wait: Duration,
 ) -> BTreeMap<TopicIdPartition, bool> {
     let image = context.host.image();
     let mut continued = BTreeMap::new();
@@ -44,14 +47,13 @@ pub(in crate::mirrors) async fn are_continued(
 
     let mut queries = Vec::new();
     for (leader, copies) in &by_leader {
-        queries.push(compare_epochs(context, *leader, copies));
+        queries.push(timeout(wait, compare_epochs(context, *leader, copies)));
     }
-    continued.extend(join_all(queries).await.into_iter().flatten());
+    continued.extend(join_all(queries).await.into_iter().flatten().flatten());
 
     if !without_epoch.is_empty() {
         let client = &context.client;
-        let found =
-            source::log_ends_at_leaders(client, scan, &without_epoch, SOURCE_TIMEOUT).await;
+        let found = source::log_ends_at_leaders(client, scan, &without_epoch, wait).await;
         for id in without_epoch.iter().map(SourcePartition::id) {
             if let Some(end) = found.get(&id).filter(|end| **end >= Offset::ZERO) {
                 continued.insert(id, end.0 >= ends[&id].offset);
@@ -62,7 +64,7 @@ pub(in crate::mirrors) async fn are_continued(
 }
 
 /// Whether each copy's last epoch reaches at least as far at the source's `leader`, if it answers.
-pub(in crate::mirrors) async fn compare_epochs(
+async fn compare_epochs(
     context: &MirrorContext,
     leader: i32,
     copies: &[HaltedCopy],

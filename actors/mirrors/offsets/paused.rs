@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::join_all;
 use mirror::patterns::PatternSet;
 use mirror::watermarks::{Watermark, Watermarks};
 use protocol::ids::TopicIdPartition;
@@ -13,10 +12,10 @@ use raft::{MetadataImage, TopicImage};
 use super::round_state::ComparedPauses;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::locate::ends::END;
-use crate::mirrors::locate::halted::{HaltedCopy, compare_epochs};
+use crate::mirrors::locate::halted::are_continued;
 use crate::mirrors::locate::locate_offsets;
+use crate::mirrors::source::SOURCE_TIMEOUT;
 use crate::mirrors::source::scan::MetadataScan;
-use crate::partition::mirror::services::SourcePartition;
 
 /// The paused topics whose groups get offsets.
 pub(super) fn topics_with_offsets<'a>(
@@ -79,33 +78,20 @@ pub(super) async fn compare(
     let mut complete = BTreeSet::new();
     let candidates = paused.iter().filter_map(|id| {
         let name = image.topics.name_of(id.topic_id)?.clone();
-        let watermark = watermarks.0.get(&(name.clone(), id.partition))?;
+        let watermark = watermarks.0.get(&(name, id.partition))?;
         let Watermark::At(watermark) = *watermark else { return None };
         if watermark == located.copies.get(id)?.last_stable {
             complete.insert(*id);
         }
-        let partition = SourcePartition::new(name, id.topic_id, id.partition);
-        let leader = scan.leader(&partition).ok()?.broker?;
         let end = located.offsets.get(&(*id, END))?.clone();
-        (end.offset <= watermark.0).then_some((leader, HaltedCopy { partition, end }))
+        (end.offset <= watermark.0).then_some((*id, end))
     });
+    let ends: BTreeMap<_, _> = candidates.collect();
 
-    let mut intact = BTreeSet::new();
-    let mut by_leader: BTreeMap<i32, Vec<HaltedCopy>> = BTreeMap::new();
-    for (leader, copy) in candidates {
-        // An empty log has no epoch, and no record that could differ.
-        if copy.end.leader_epoch < 0 {
-            intact.insert(copy.partition.id());
-        } else {
-            by_leader.entry(leader).or_default().push(copy);
-        }
-    }
-
-    let mut queries = Vec::new();
-    for (leader, copies) in &by_leader {
-        queries.push(compare_epochs(context, *leader, copies));
-    }
-    let compared = join_all(queries).await.into_iter().flatten();
-    intact.extend(compared.filter_map(|(id, reaches_end)| reaches_end.then_some(id)));
+    let continued = are_continued(context, scan, &ends, SOURCE_TIMEOUT).await;
+    let intact: BTreeSet<_> = continued
+        .into_iter()
+        .filter_map(|(id, is_continued)| is_continued.then_some(id))
+        .collect();
     ComparedPauses { complete: &complete & &intact, intact }
 }

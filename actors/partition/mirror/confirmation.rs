@@ -27,4 +27,8 @@ impl Confirmation {
     pub(crate) fn set(&self, fetch: ConfirmingFetch) {
         *self.0.lock() = Some(fetch);
     }
+
+    pub(crate) fn clear(&self) {
+        *self.0.lock() = None;
+    }
 }

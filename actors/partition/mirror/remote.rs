@@ -169,6 +169,8 @@ impl MirrorRunner {
     }
 
     pub(super) fn start_fetching(&mut self, leader_epoch: LeaderEpoch) {
+        // The source may have lost records while nothing was fetched.
+        self.shared.confirmation.clear();
         let partition = self.source.clone();
         let started = self.services.start_fetching(&self.mirror, partition, leader_epoch);
         self.fetching = Some(AbortOnDrop::new(self.tasks.spawn_background(started)));

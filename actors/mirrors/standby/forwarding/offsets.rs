@@ -16,6 +16,7 @@ use net::Connection;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition};
+use protocol::messages::TxnOffsetCommitRequest;
 use raft::{MetadataImage, MirrorName};
 use tokio::time::{Instant, timeout, timeout_at};
 use uuid::Uuid;
@@ -30,6 +31,10 @@ use crate::runtime::retries::Retries;
 
 /// How long a step may take. By default, the handler of a commit waits a little longer.
 const TIMEOUT: Duration = Duration::from_secs(4);
+
+/// How long a step waits for each leader at the source to compare logs. One that is frozen must
+/// leave time for the partitions of the others.
+const COMPARISON_WAIT: Duration = Duration::from_secs(1);
 
 /// The pauses while the source's coordinator moves or loads.
 const RETRIES: Retries = Retries::doubling_ms(10, 250);
@@ -68,6 +73,41 @@ pub(super) async fn run(
     } else {
         OffsetFailure::Unreachable
     }))
+}
+
+/// Whether all offsets of a transaction pass the check of a plain commit.
+pub(super) async fn may_forward(
+    host: &Arc<Host>,
+    mirrors: &RunningMirrors,
+    name: &str,
+    request: &TxnOffsetCommitRequest,
+) -> bool {
+    let Some(mirror) = mirrors.get(name) else { return false };
+    let Some(client) = mirror.own_client(TIMEOUT).await else { return false };
+    let shared = Arc::clone(mirror.shared());
+
+    let image = host.image();
+    let mut ids = BTreeSet::new();
+    for topic in &request.topics {
+        let Some(topic_id) = image.topics.id_of(topic.name.as_str()) else { return false };
+        for offset in &topic.partitions {
+            let partition = PartitionIndex(offset.partition_index);
+            ids.insert(TopicIdPartition { topic_id, partition });
+        }
+    }
+
+    let is_unanswered = AtomicBool::new(false);
+    let group = SourceGroup {
+        context: MirrorContext { host: Arc::clone(host), shared, client },
+        image: &image,
+        group_id: &request.group_id,
+        topics: ids.iter().map(|id| id.topic_id).collect(),
+        by_source_id: BTreeMap::new(),
+        is_unanswered: &is_unanswered,
+        queues_until: Instant::now(),
+    };
+    let withheld = Box::pin(group.withheld_topics(&ids)).await;
+    withheld.is_ok_and(|topics| topics.is_empty())
 }
 
 /// The client sees only a retriable code, and the rest of the source may be working.

@@ -72,6 +72,15 @@ impl SourceTransactions {
         SourceTransactions { host: Arc::clone(host), mirrors: mirrors.clone() }
     }
 
+    /// Whether all of these offsets are known to mean the same at the source as here.
+    pub(crate) fn may_forward<'a>(
+        &'a self,
+        mirror: &'a str,
+        request: &'a TxnOffsetCommitRequest,
+    ) -> BoxFuture<'a, bool> {
+        Box::pin(super::offsets::may_forward(&self.host, &self.mirrors, mirror, request))
+    }
+
     /// Adds offsets to a transaction at the source, like the calls of [`SourceCoordinators`].
     pub(crate) fn commit_offsets<'a>(
         &'a self,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use coordinator::standby::offset_call::{OffsetFailure, Positions};
 use protocol::ids::{TopicId, TopicIdPartition};
 
-use super::{SourceGroup, TIMEOUT};
+use super::{COMPARISON_WAIT, SourceGroup, TIMEOUT};
 use crate::mirrors::locate::ends::END;
 use crate::mirrors::locate::{self, Located, halted};
 use crate::mirrors::source;
@@ -19,9 +19,7 @@ const LEADER_WAIT: Duration = Duration::from_millis(250);
 const RETRY: OffsetFailure = OffsetFailure::Refused(OffsetFailure::RETRY);
 
 impl SourceGroup<'_> {
-    /// The positions that mean the same at the source. A log that was writable keeps its own
-    /// records after a start, until it has been compared with the source's. A topic in which the
-    /// source has lost records waits until that loss is recorded or resolved.
+    /// The positions that mean the same at the source.
     ///
     /// # Errors
     /// There are none, or a log is still being compared.
@@ -29,22 +27,48 @@ impl SourceGroup<'_> {
         &self,
         positions: &Positions,
     ) -> Result<Positions, OffsetFailure> {
-        let ids = positions.keys().copied().filter(|id| self.topics.contains(&id.topic_id));
-        let in_doubt: Vec<_> = ids.clone().filter(|id| self.may_have_own_records(*id)).collect();
+        let mut forwardable = positions.clone();
+        forwardable.retain(|id, _| self.topics.contains(&id.topic_id));
+        let ids: BTreeSet<_> = forwardable.keys().copied().collect();
+        let withheld = self.withheld_topics(&ids).await?;
+        forwardable.retain(|id, _| !withheld.contains(&id.topic_id));
+        if forwardable.is_empty() && !withheld.is_empty() { Err(RETRY) } else { Ok(forwardable) }
+    }
+
+    /// The topics whose offsets may mean other records at the source. A log that was writable
+    /// keeps its own records after a start, until it has been compared with the source's. A topic
+    /// in which the source has lost records waits until that loss is recorded or resolved.
+    ///
+    /// # Errors
+    /// A log is still being compared.
+    pub(super) async fn withheld_topics(
+        &self,
+        ids: &BTreeSet<TopicIdPartition>,
+    ) -> Result<BTreeSet<TopicId>, OffsetFailure> {
+        let in_doubt: Vec<_> =
+            ids.iter().copied().filter(|id| self.may_have_own_records(*id)).collect();
         let wait = if in_doubt.is_empty() { LEADER_WAIT } else { TIMEOUT };
-        let wanted = ids.map(|id| (id, vec![END])).collect();
+        let wanted = ids.iter().map(|id| (*id, vec![END])).collect();
         let logs =
             Box::pin(locate::locate_offsets_within(&self.context, wanted, Some(wait))).await;
         if logs.may_have_lost_records || in_doubt.iter().any(|id| !logs.copies.contains_key(id)) {
             return Err(RETRY);
         }
 
-        let mut lost = Box::pin(self.unconfirmed_topics(&logs)).await?;
-        lost.extend(logs.with_lost_records);
-        let mut forwardable = positions.clone();
-        forwardable
-            .retain(|id, _| self.topics.contains(&id.topic_id) && !lost.contains(&id.topic_id));
-        if forwardable.is_empty() && !lost.is_empty() { Err(RETRY) } else { Ok(forwardable) }
+        let mut withheld = Box::pin(self.unconfirmed_topics(&logs)).await?;
+        let unreported = ids.iter().filter(|id| self.is_unreported_pause(&logs, **id));
+        withheld.extend(unreported.map(|id| id.topic_id));
+        withheld.extend(logs.with_lost_records);
+        Ok(withheld)
+    }
+
+    /// Whether a partition is paused, and its leader here has not said where its log ends.
+    pub(super) fn is_unreported_pause(&self, logs: &Located, id: TopicIdPartition) -> bool {
+        let Some(topic) = self.image.topics.by_id(id.topic_id) else { return false };
+        topic.is_running()
+            && !topic.is_active_in(self.context.mirror())
+            && !logs.copies.contains_key(&id)
+            && !logs.halted_ends.contains_key(&id)
     }
 
     /// The topics with a log that does not fetch, and that the source is not known to continue.
@@ -54,7 +78,12 @@ impl SourceGroup<'_> {
         &self,
         logs: &Located,
     ) -> Result<BTreeSet<TopicId>, OffsetFailure> {
-        let ids = logs.halted_starts.keys().chain(logs.halted_ends.keys());
+        // A copy that has only just been started has nothing to compare.
+        let is_needed = |id: &&TopicIdPartition| {
+            logs.halted_ends[*id].offset > 0
+                || logs.copies.get(*id).is_some_and(|copy| !copy.is_mirroring)
+        };
+        let ids = logs.halted_starts.keys().chain(logs.halted_ends.keys().filter(is_needed));
         let ids: BTreeSet<_> = ids.map(|id| id.topic_id).collect();
         let topics = ids.into_iter().filter_map(|id| self.image.topics.by_id(id));
         let names: Vec<_> = topics.map(|topic| topic.name.clone()).collect();
@@ -72,7 +101,8 @@ impl SourceGroup<'_> {
         let mut unconfirmed: BTreeSet<_> = recreated.collect();
 
         let scan = scan.with_local_ids(self.image);
-        let continued = halted::are_continued(&self.context, &scan, &logs.halted_ends).await;
+        let continued =
+            halted::are_continued(&self.context, &scan, &logs.halted_ends, COMPARISON_WAIT).await;
         let others = logs.halted_ends.keys().filter(|id| continued.get(*id) != Some(&true));
         unconfirmed.extend(others.map(|id| id.topic_id));
         Ok(unconfirmed)

@@ -16,11 +16,11 @@ use protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
 use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
-use protocol::queries::LATEST;
+use protocol::queries::{EARLIEST, LATEST};
 use raft::{MetadataImage, TopicImage};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{SourceGroup, TIMEOUT};
+use super::{COMPARISON_WAIT, SourceGroup, TIMEOUT};
 use crate::host::{Host, leader_offsets};
 use crate::limits::log_limit::Shortened;
 use crate::mirrors::context::MirrorContext;
@@ -166,7 +166,8 @@ impl SourceGroup<'_> {
 
     /// Keeps a consumer from moving forward past records that the source has replaced. The
     /// consumer waits until the logs are compared, and keeps its offset here if they differ, or
-    /// if the source has no leader to compare them with.
+    /// if the source has no leader to compare them with. Where they differ, one without an offset
+    /// gets the log start.
     async fn remove_other_histories(&self, positions: &mut Positions, local: &LocalPositions) {
         let is_ahead =
             |id: &&TopicIdPartition| positions[*id].offset > local[*id].position.offset.max(0);
@@ -184,26 +185,45 @@ impl SourceGroup<'_> {
         let wanted = ahead.iter().map(|id| (*id, vec![END])).collect();
         let logs = locate_offsets(&self.context, wanted).await;
         let continued = match &scan {
-            Some(scan) => halted::are_continued(&self.context, scan, &logs.halted_ends).await,
+            Some(scan) => {
+                halted::are_continued(&self.context, scan, &logs.halted_ends, COMPARISON_WAIT)
+                    .await
+            }
             None => BTreeMap::new(),
         };
 
+        let mut without_offset = BTreeSet::new();
         for id in ahead {
             let is_copy = logs.copies.contains_key(&id);
-            let differs = continued.get(&id) == Some(&false)
+            // A log that is still being prepared may yet be truncated to the source's history.
+            let is_prepared = is_copy || logs.halted_starts.contains_key(&id);
+            let differs = (is_prepared && continued.get(&id) == Some(&false))
                 || (!is_copy && logs.with_lost_records.contains(&id.topic_id));
             let is_unknown = logs.is_unconfirmed(id, &histories)
-                || (logs.halted_ends.contains_key(&id) && !continued.contains_key(&id))
+                || (logs.halted_ends.contains_key(&id) && continued.get(&id) != Some(&true))
+                || self.is_unreported_pause(&logs, id)
                 || (!is_copy && logs.may_have_lost_records);
             let here = &local[&id].position;
             // Without an offset, the consumer might reset to the end.
             let falls_back = is_unknown
                 && here.offset >= 0
                 && scan.as_ref().is_some_and(|scan| self.lacks_leader(scan, id));
-            if differs || falls_back {
+            if differs && here.offset < 0 {
+                positions.remove(&id);
+                without_offset.insert(id);
+            } else if differs || falls_back {
                 positions.insert(id, here.clone());
             } else if is_unknown {
                 positions.remove(&id);
+            }
+        }
+
+        if !without_offset.is_empty() {
+            let host = &self.context.host;
+            let starts =
+                leader_offsets::query(host, &host.image(), &without_offset, EARLIEST).await;
+            for (id, offset) in starts {
+                positions.insert(id, GroupPosition { offset, metadata: String::new() });
             }
         }
     }
