@@ -22,6 +22,7 @@ use protocol::transaction::TransactionGuard;
 use ractor::{ActorRef, RpcReplyPort};
 use storage::Origin;
 
+use super::ShardKind;
 use super::appends::{AppendEnd, Reports};
 use super::batches;
 use super::load;
@@ -152,6 +153,8 @@ struct Serving<M: ShardMachine> {
     /// The scheduled wake-up, and when it comes.
     wake: Option<(TimestampMs, AbortOnDrop)>,
     _background: Option<AbortOnDrop>,
+    /// Tells the handlers of commits since when a group coordinator serves.
+    _since: Option<Arc<TimestampMs>>,
 }
 
 struct PendingRequest<M: ShardMachine> {
@@ -281,6 +284,10 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
 
         let background = M::background(&self.source, &self.callees);
         let background = background.map(|work| self.tasks.spawn_background(work));
+        let since = (M::KIND == ShardKind::Group).then(|| {
+            let shard = self.source.partition.partition;
+            self.host.copied_groups.note_coordinator(shard, self.host.clock.now())
+        });
         let mut serving = Box::new(Serving {
             machine,
             timers: Timers::new(),
@@ -288,6 +295,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
             tasks: BTreeMap::new(),
             wake: None,
             _background: background.map(AbortOnDrop::new),
+            _since: since,
         });
         let effects = serving.machine.on_loaded(self.host.clock.wall_time());
         self.phase = Phase::Serving(serving);

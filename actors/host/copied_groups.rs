@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use mirror::offset_ownership::{Judgement, Ruling};
 use mirror::patterns::TopicPatterns;
 use parking_lot::Mutex;
-use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
+use protocol::ids::{PartitionIndex, TimestampMs, TopicId, TopicIdPartition};
 use raft::{MetadataImage, MirrorName, Site};
 
 use super::peers::Neighbours;
@@ -60,8 +60,8 @@ pub(crate) struct CopiedGroups {
     refused_groups: Mutex<Recent<String, (TopicIdPartition, Option<TimestampMs>)>>,
     /// The topics in which a consumer got a final refusal, by group and consumer.
     refused_consumers: Mutex<Recent<(String, ConsumerId), BTreeSet<TopicId>>>,
-    /// When this node first refused a client without a member id, by group and the client's name.
-    refused_clients: Mutex<Recent<(String, String), ()>>,
+    /// When each group coordinator on this node began to serve. An entry ends with its owner.
+    coordinator_starts: Mutex<BTreeMap<PartitionIndex, Weak<TimestampMs>>>,
     join_objections: Mutex<Recent<(String, ConsumerId), JoinObjection>>,
     connection_count: AtomicU64,
 }
@@ -91,7 +91,7 @@ impl CopiedGroups {
             relayed_claims: Mutex::new(Recent(BTreeMap::new())),
             refused_groups: Mutex::new(Recent(BTreeMap::new())),
             refused_consumers: Mutex::new(Recent(BTreeMap::new())),
-            refused_clients: Mutex::new(Recent(BTreeMap::new())),
+            coordinator_starts: Mutex::new(BTreeMap::new()),
             join_objections: Mutex::new(Recent(BTreeMap::new())),
             connection_count: AtomicU64::new(0),
         }
@@ -300,17 +300,21 @@ impl CopiedGroups {
         consumers.insert(key, now, topics);
     }
 
-    /// Notes that a client is refused, and returns for how many milliseconds this node has known.
-    pub(crate) fn note_refused_client(&self, group: &str, client: &str, now: TimestampMs) -> i64 {
-        let key = (group.to_owned(), client.to_owned());
-        let mut clients = self.refused_clients.lock();
-        if let Some((first, ())) = clients.0.get(&key) {
-            return now.0 - first.0;
-        }
-        if group.len() <= ID_BYTES_MAX {
-            clients.insert(key, now, ());
-        }
-        0
+    /// Notes that a group coordinator serves from `now` on, until the result is dropped.
+    pub(crate) fn note_coordinator(
+        &self,
+        shard: PartitionIndex,
+        now: TimestampMs,
+    ) -> Arc<TimestampMs> {
+        let since = Arc::new(now);
+        self.coordinator_starts.lock().insert(shard, Arc::downgrade(&since));
+        since
+    }
+
+    /// Since when a group coordinator serves on this node, if it does.
+    pub(crate) fn coordinates_since(&self, shard: PartitionIndex) -> Option<TimestampMs> {
+        let since = self.coordinator_starts.lock().get(&shard)?.upgrade()?;
+        Some(*since)
     }
 
     /// Remembers why a consumer could not join, or with `None`, that it has joined.

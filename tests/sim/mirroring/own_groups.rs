@@ -485,6 +485,18 @@ fn refused_consumer_that_seeks_by_itself_can_commit_after_its_restart() {
 }
 
 #[test]
+fn refused_consumer_needs_only_one_restart_long_after_that_of_its_coordinator() {
+    run(false, async |Pair { standby, .. }: &mut Pair| {
+        assert_eq!(commit_as(standby, "", -1).await, ErrorCode::GroupAuthorizationFailed);
+        stop(standby).await;
+        pair::restart(standby, Crash::Kill).await;
+        sleep(8 * COPIES).await;
+
+        assert_eq!(commit_as(standby, "", -1).await, ErrorCode::None);
+    });
+}
+
+#[test]
 fn trial_that_also_reads_an_own_topic_is_removed_by_a_new_coordinator_after_the_stop() {
     run(false, async |Pair { standby, .. }: &mut Pair| {
         standby.create_topic("own", 1).await;

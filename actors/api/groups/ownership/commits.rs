@@ -14,13 +14,14 @@ use super::{
     stored,
 };
 use crate::api::groups::request_descriptions;
+use crate::coordinators::locate::group_partition;
 use crate::host::copied_groups::ConsumerId;
 use crate::request::context::RequestContext;
 
 /// The most topics of one refused commit that are stored. All consumers share the room for them.
 const STORED_TOPICS_MAX: usize = 32;
 
-/// For how long the refused consumers of one client take to arrive at a new coordinator. Later, a
+/// For how long the refused consumers take to arrive at a new coordinator. Later, a
 /// new connection is a restart: a consumer that seeks by itself gives no other sign of one.
 const ARRIVAL_MS: i64 = 30_000;
 
@@ -89,9 +90,9 @@ fn recall(context: &RequestContext, group: &str, consumer: &ConsumerId) {
     if matches!(consumer, ConsumerId::Connection(_)) {
         // Without its mirror, an entry could never be lifted.
         entries.retain(|entry| image.mirror_exists(&entry.mirror));
-        if !entries.is_empty()
-            && host.copied_groups.note_refused_client(group, &prefix, now) > ARRIVAL_MS
-        {
+        let shard = group_partition(&image, group);
+        let since = shard.and_then(|shard| host.copied_groups.coordinates_since(shard));
+        if since.is_some_and(|since| now.0 - since.0 > ARRIVAL_MS) {
             return;
         }
     }
@@ -134,9 +135,6 @@ async fn store_refusal(
 
     let host = &context.broker.host;
     let prefix = stored::commit_prefix(context, Some(consumer));
-    if matches!(consumer, ConsumerId::Connection(_)) {
-        host.copied_groups.note_refused_client(group, &prefix, host.clock.now());
-    }
     let topics = topics.into_iter().take(STORED_TOPICS_MAX);
     let entries: Vec<_> = topics.map(|topic| (format!("{prefix}{}", topic.0), topic)).collect();
     stored::add(host, group, entries).await;
