@@ -10,6 +10,7 @@ mod calm;
 mod cases;
 mod command_line;
 mod coverage;
+mod drains;
 mod elections;
 mod generator;
 mod ledger;

@@ -3,6 +3,7 @@
 //!
 //! No mirror changes an ACL or a quota that it has not copied. In a first move, those are this
 //! cluster's own. But when a topic returns, they may be what the source has revoked since.
+//! A standby's quotas stay its own after a failback, and each mirror looks after its own copies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,7 +68,7 @@ pub(super) async fn find(
         found.extend(drained.conclude(Subject::Settings, Box::pin(drained.settings()).await)?);
     }
     if has_acls {
-        found.extend(drained.conclude(Subject::Acls, Box::pin(drained.acls()).await)?);
+        found.extend(Box::pin(drained.access()).await?);
     }
     if !image.quota_patterns(mirror).is_empty() {
         found.extend(drained.conclude(Subject::Quotas, Box::pin(drained.quotas()).await)?);
@@ -114,7 +115,8 @@ impl DrainedTopics<'_> {
             let status = context.shared.syncs.topic(topic.id);
             let was_read =
                 !status.has_stale_settings && matches!(status.uncopied_settings, Some(Ok(_)));
-            names.extend((!was_read || topic.was_writable()).then(|| topic.name.clone()));
+            let may_differ = !was_read || topic.was_writable() || self.lacks_policy(&topic.name);
+            names.extend(may_differ.then(|| topic.name.clone()));
         }
         if names.is_empty() {
             return Ok(Vec::new());
@@ -144,51 +146,98 @@ impl DrainedTopics<'_> {
         Ok(remaining)
     }
 
-    /// The topics whose empty policy at the source was not copied, although it may be meant.
+    /// The topics whose empty policy at the source was not copied, although it may be meant, and
+    /// those that would stay without a policy, because they have only the source's placeholder.
     async fn empty_policies(&self, found: &TopicSettings) -> Result<Vec<WaitingDeletion>, Error> {
         let DrainedTopics { context, image, .. } = *self;
         let mut names = settings::possible_placeholders(context, image, found).await;
+        names.extend(found.keys().filter(|name| self.lacks_policy(name)).cloned());
         let excluded = PatternSet::new(&self.config.topic_properties_exclude)?;
         if names.is_empty() || excluded.matches(CLEANUP_POLICY) {
             return Ok(Vec::new());
         }
 
-        let copies = loops::copies_from_here(&context.host, &context.client).await;
-        for copy in copies.unwrap_or_default() {
-            let mut problems = copy.problems.iter().map(Problem::decode);
-            if problems.any(|problem| matches!(problem, Problem::PolicyUnsettled { .. })) {
-                names.remove(&TopicName::from(copy.topic_name.as_str()));
+        // If this cluster was rebuilt, the source's mirror knows it by another id.
+        let described = loops::describe_all(&context.client).await;
+        let mirrors = described.map(|described| described.mirrors).unwrap_or_default();
+        let mut wanted = BTreeMap::new();
+        for copy in mirrors.iter().flat_map(|mirror| &mirror.topics) {
+            for problem in copy.problems.iter().map(Problem::decode) {
+                if let Problem::PolicyUnsettled { policy } = problem {
+                    wanted.insert(TopicName::from(copy.topic_name.as_str()), policy);
+                }
             }
         }
 
         let differences = names.into_iter().filter_map(|name| {
             let explicit = image.configs.topic_settings(&name);
             let mut ours = settings::effective(explicit, context.host.settings().broker());
-            let local = ours.remove(CLEANUP_POLICY).filter(|policy| !policy.is_empty())?;
-            let key = CLEANUP_POLICY.to_owned();
-            let item = Item::DifferentSetting { key, local, original: "empty".to_owned() };
+            let local = ours.remove(CLEANUP_POLICY).filter(|policy| !policy.is_empty());
+            let (local, original) = match (local, wanted.get(&name)) {
+                (Some(local), None) => (local, "empty".to_owned()),
+                (None, Some(policy)) => ("empty".to_owned(), format!("yet to be set to {policy}")),
+                (Some(_), Some(_)) | (None, None) => return None,
+            };
+            let item = Item::DifferentSetting { key: CLEANUP_POLICY.to_owned(), local, original };
             let problem = Problem::SettingsNotCopied { settings: List::complete([item]) };
-            let problems = vec![problem.encode()];
-            Some(WaitingDeletion { topic_name: name.to_string(), problems, ..Default::default() })
+            Some(of_topic(&name, &problem))
         });
         Ok(differences.collect())
+    }
+
+    fn lacks_policy(&self, topic: &TopicName) -> bool {
+        self.image.configs.topic_settings(topic).get(CLEANUP_POLICY).is_some_and(String::is_empty)
+    }
+
+    /// Whether the source has a topic from this cluster. That does not count for one that a
+    /// failback has attached or swapped, because this cluster has stayed the standby.
+    fn was_source(&self) -> bool {
+        self.returning.iter().any(|topic| {
+            let mut stops = topic.partitions.values().map(|partition| partition.stop.last());
+            let is_attached = stops.all(|stop| stop.is_some_and(|stop| !stop.was_mirrored()));
+            let is_swapped = topic.partitions.values().any(|one| one.history.is_swapped);
+            topic.adopted_after_start() && !is_swapped && !is_attached
+        })
+    }
+
+    /// The differences in ACLs, and the topics that no sync will open. No waiver covers those.
+    async fn access(&self) -> Result<Vec<WaitingDeletion>, Error> {
+        let compared = Box::pin(self.acls()).await;
+        let has_lost_data = self.image.has_lost_data(self.context.mirror());
+        let failure = compared.as_ref().err().map(Error::problem);
+        let failure = failure.or(has_lost_data.then_some(Problem::SyncSuspended));
+        let compared = match compared {
+            Err(Error::Problem(Problem::NoSourceAuthorizer)) => Ok(Vec::new()),
+            compared => compared,
+        };
+
+        let mut found = self.conclude(Subject::Acls, compared)?;
+        let Some(cause) = failure else { return Ok(found) };
+        for topic in self.all.iter().filter(|topic| self.image.acls.is_awaited_by(&topic.name)) {
+            let cause = Box::new(cause.clone());
+            let problem = Problem::TopicAwaitsAcls { topic: topic.name.to_string(), cause };
+            found.push(of_topic(&topic.name, &problem));
+        }
+        Ok(found)
     }
 
     async fn acls(&self) -> Result<Vec<WaitingDeletion>, Error> {
         let DrainedTopics { context, image, .. } = *self;
         let mirror = context.mirror();
-        let response = match acls::describe(context).await {
-            Err(Error::Problem(Problem::NoSourceAuthorizer)) => return Ok(Vec::new()),
-            response => response?,
-        };
+        let response = acls::describe(context).await?;
         let rules = AclRules::parse(&image.acl_rules(mirror))?;
         let selected = acls::select(response, &rules)?.selected;
+        if failures::has_too_many_acls(context) {
+            return Err(Problem::TooManyAcls.into());
+        }
         if self.returning.is_empty() {
             return Ok(Vec::new());
         }
 
         let theirs: Vec<Acl> = selected.iter().filter_map(|acl| Acl::try_from(acl).ok()).collect();
-        let copies: BTreeSet<&Acl> = image.acls.copied_by(mirror).collect();
+        let mirrors: Vec<_> = image.mirror_names().collect();
+        let copies: BTreeSet<&Acl> =
+            mirrors.iter().flat_map(|mirror| image.acls.copied_by(mirror)).collect();
         let moved = image.moved_resources(mirror);
         let ours = image.acls.iter().map(|acl| {
             let origin = if copies.contains(acl) {
@@ -203,7 +252,7 @@ impl DrainedTopics<'_> {
         let scope = AclScope {
             rules: &rules,
             topics: self.returning.iter().map(|topic| topic.name.as_str()).collect(),
-            was_source: self.returning.iter().any(|topic| topic.adopted_after_start()),
+            was_source: self.was_source(),
         };
         let theirs = theirs.iter().map(Acl::as_name);
         let found = likeness::acls::compare(Direction::ToDestination, scope, theirs, ours);
@@ -221,7 +270,7 @@ impl DrainedTopics<'_> {
             }
             quotas => quotas?,
         };
-        if self.returning.is_empty() {
+        if !self.was_source() {
             return Ok(Vec::new());
         }
 
@@ -231,7 +280,9 @@ impl DrainedTopics<'_> {
             theirs.insert((parts.collect(), quota.key), quota.value);
         }
         let ours = self.local_quotas(None);
-        let copies = self.local_quotas(Some(mirror.to_owned()));
+        let mirrors = self.image.mirror_names();
+        let copies: Quotas =
+            mirrors.flat_map(|mirror| self.local_quotas(Some(mirror.to_string()))).collect();
         let included = PatternSet::new(&self.image.quota_patterns(mirror))?;
         let theirs = describe_quotas(&theirs, &Quotas::new());
         let ours = describe_quotas(&ours, &copies);
@@ -253,6 +304,11 @@ impl DrainedTopics<'_> {
         }
         quotas
     }
+}
+
+fn of_topic(topic: &TopicName, problem: &Problem) -> WaitingDeletion {
+    let problems = vec![problem.encode()];
+    WaitingDeletion { topic_name: topic.to_string(), problems, ..WaitingDeletion::default() }
 }
 
 fn describe_quotas<'a>(all: &'a Quotas, copies: &Quotas) -> Description<QuotaName<'a>> {

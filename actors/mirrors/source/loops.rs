@@ -160,7 +160,8 @@ pub fn is_active(topic: &DescribedMirrorTopic) -> bool {
     topic.partitions.iter().any(|partition| partition.state != MirroringState::Stopped.name())
 }
 
-async fn describe_all(client: &Client) -> Result<DescribeMirrorDetailsResponse, Error> {
+/// Describes all mirrors of the other cluster.
+pub async fn describe_all(client: &Client) -> Result<DescribeMirrorDetailsResponse, Error> {
     let described = client.describe_mirrors(Vec::new(), CALL_TIMEOUT).await;
     let described: DescribeMirrorDetailsResponse = expect(described)?;
     refusal("DescribeMirrors", described.error_code, None).map_or(Ok(described), Err)

@@ -115,7 +115,11 @@ async fn copy(context: &MirrorContext, before: &MetadataImage, waiting: NewTopic
 
     // Most syncs find no difference, and need not occupy the controller.
     let mut after = MetadataImage::clone(&host.image());
-    let changes = after.decide_record_mirror_acls(&request)?;
+    let changes = match after.decide_record_mirror_acls(&request) {
+        // Valid ACLs under the current rules are only refused for their size.
+        Err(_) if after.acl_rules(mirror) == request.rules => Err(Problem::TooManyAcls.into()),
+        changes => changes.map_err(Error::from),
+    }?;
     if !changes.records.is_empty() {
         let permit = guard::permit_change(context).await?;
         apply(context, permit, request).await?;

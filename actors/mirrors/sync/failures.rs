@@ -96,7 +96,16 @@ fn passing_failure(context: &MirrorContext, step: SyncStep) -> Option<Problem> {
     (!is_without_effect && !is_lasting(&problem)).then_some(problem)
 }
 
-/// Whether the source's ACLs or quotas cannot be read until an operator changes something.
+/// Whether the last copy of ACLs was refused for its size, which a listing alone does not show.
+pub(in crate::mirrors) fn has_too_many_acls(context: &MirrorContext) -> bool {
+    let error = context.shared.syncs.steps().remove(&SyncStep::Acls).and_then(|step| step.error);
+    if let Some(Problem::TopicAwaitsAcls { cause, .. }) = &error {
+        return **cause == Problem::TooManyAcls;
+    }
+    error == Some(Problem::TooManyAcls)
+}
+
+/// Whether the source's ACLs or quotas cannot be copied until an operator changes something.
 pub(in crate::mirrors) fn is_lasting(problem: &Problem) -> bool {
     if let Problem::AclsNotListed { code } | Problem::QuotasNotListed { code } = problem {
         !code.is_retriable()

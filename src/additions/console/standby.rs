@@ -246,10 +246,14 @@ impl Takeover {
         let mut lines: Vec<Paragraph> =
             vec![standby::wording::switchover::plan(switchover::TIMEOUT, Clusters::MIRROR).into()];
         let mut needs_choice = false;
-        if allows_switchover(readiness.verdict, true) && self.deletions.is_none() {
+        if allows_switchover(readiness.verdict, true) && self.deletions != Some(Deletions::Keep) {
             let found = stop::deletions::preview(&self.admin, &self.standby.stop_request()).await;
-            needs_choice = !found.is_empty();
-            let notice = Notice::DrainWouldAsk { deletions: wording::drain::deletions(&found) };
+            needs_choice = stop::deletions::is_refused(&found, self.deletions);
+            let notice = if self.deletions.is_some() {
+                wording::drain::question(&found)
+            } else {
+                Notice::DrainWouldAsk { deletions: wording::drain::deletions(&found) }
+            };
             lines.extend(needs_choice.then(|| Paragraph::from(notice.text(Clusters::MIRROR))));
         }
         Ok(StandbyOutcome {

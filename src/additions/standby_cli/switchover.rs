@@ -118,7 +118,7 @@ async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     Box::pin(failover::conclude(dialog, connection, &standby, &stopped)).await
 }
 
-/// Shows what a choice of `--deletions` covers, and refuses if one is missing.
+/// Shows what a choice of `--deletions` covers, and refuses if the drain would.
 async fn show_deletions(
     dialog: &Dialog,
     connection: &StandbyConnection,
@@ -128,7 +128,7 @@ async fn show_deletions(
     if found.is_empty() {
         return Ok(());
     }
-    if request.deletions.is_none() {
+    if stop::deletions::is_refused(&found, request.deletions) {
         return Err(Halt::Refused(dialog.record_errors([wording::drain::question(&found)])));
     }
     let deletions = wording::drain::deletions(&found);

@@ -7,9 +7,9 @@ use super::runner::{self, Script};
 use super::steps::{self, HistoryStep};
 
 /// Takes given steps, and keeps what the last one has led to.
-struct Watched<'a> {
-    steps: std::slice::Iter<'a, HistoryStep>,
-    last_view: &'a mut Observation,
+pub struct Watched<'a> {
+    pub steps: std::slice::Iter<'a, HistoryStep>,
+    pub last_view: &'a mut Observation,
 }
 
 impl Script for Watched<'_> {

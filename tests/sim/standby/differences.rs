@@ -1,5 +1,6 @@
 //! A failback asks about what clients would notice, and about nothing else.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use protocol::batch::BatchBuilder;
@@ -172,5 +173,18 @@ fn deleted_group_whose_last_commit_was_never_copied_is_deleted_on_kafka_if_that_
         assert_eq!(open_subjects(desk, "").await, json!(["groups"]));
         desk.confirm(&format!("{FAILBACK} --differences standby")).await;
         assert_eq!(kafka.committed_by(GROUP, 0).await, None);
+    });
+}
+
+#[test]
+fn quota_of_the_standby_alone_holds_up_no_switchover_after_a_failback() {
+    desk::run(Setup::Plain, async |desk| {
+        fail_over(desk).await;
+        let user = BTreeMap::from([("user".to_owned(), Some("backup".to_owned()))]);
+        let quota = BTreeMap::from([("consumer_byte_rate".to_owned(), 1e6)]);
+        desk.tool.standby().admin.set_quotas(&BTreeMap::from([(user, quota)])).await.unwrap();
+        desk.confirm(FAILBACK).await;
+
+        desk.confirm("switchover --force --deletions apply").await;
     });
 }

@@ -38,6 +38,15 @@ pub fn remains(deletion: &WaitingDeletion) -> bool {
     !(deletion.acls.is_empty() && deletion.quotas.is_empty() && deletion.problems.is_empty())
 }
 
+/// Whether a drain with this choice refuses what was found.
+pub fn is_refused(found: &[WaitingDeletion], choice: Option<Deletions>) -> bool {
+    match choice {
+        None => !found.is_empty(),
+        Some(Deletions::Apply) => found.iter().any(remains),
+        Some(Deletions::Keep) => false,
+    }
+}
+
 /// Follows the deletions through a drain. It looks for them at the beginning, so that the operator
 /// is asked before the applications stop, and with each last copy, which also applies them.
 pub(super) struct DeletionCheck {
@@ -74,7 +83,7 @@ impl DeletionCheck {
             return None;
         }
         let mut found = std::mem::take(&mut status.deletions);
-        if (self.choice.is_none() && !found.is_empty()) || found.iter().any(remains) {
+        if is_refused(&found, self.choice) {
             return Some(OperationError::DeletionsWait(found));
         }
 
@@ -193,6 +202,7 @@ mod tests {
     fn choice_to_apply_does_not_cover_what_no_drain_can_change() {
         let acls = vec!["ALLOW User:alice READ on TOPIC t".to_owned()];
         let deletions = vec![WaitingDeletion { acls, ..WaitingDeletion::default() }];
+        assert!(is_refused(&deletions, None) && !is_refused(&deletions, Some(Deletions::Keep)));
         let mut status = SourceStatus { deletions, ..SourceStatus::default() };
         assert!(DeletionCheck::new(Some(Deletions::Apply)).on_status(&mut status).is_some());
     }

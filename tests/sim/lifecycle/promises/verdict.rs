@@ -196,14 +196,14 @@ fn meets_revived_member(cluster: Cluster, result: &CommandResult, ledger: &Ledge
         && printed.contains("groups with members")
 }
 
-/// Whether a topic that returns to a cluster can find what no drain changes: ACLs that an operator
-/// has set, or a policy that its source lacks.
+/// Whether a topic can find what no drain changes: ACLs that an operator has set where it returns,
+/// or a policy that its source lacks, which even a new copy then lacks.
 fn has_leftovers(cluster: Cluster, view: &Observation, ledger: &Ledger) -> bool {
     view.on(cluster).any(|(partition, _)| {
         let original = view.get(cluster.source(), partition);
-        ledger.was_writable.contains(&(cluster, partition))
-            && ((view.copies_acls(cluster) && !ledger.has_own_acls.is_empty())
-                || original.is_some_and(PartitionView::lacks_policy))
+        let returns = ledger.was_writable.contains(&(cluster, partition));
+        (returns && view.copies_acls(cluster) && !ledger.has_own_acls.is_empty())
+            || original.is_some_and(PartitionView::lacks_policy)
     })
 }
 
