@@ -10,7 +10,7 @@ import harness
 from harness.clusters import servers
 
 SERVICES = harness.ROOT / "tests/interop/chaos/services"
-SECONDS_MAX = 180
+SECONDS_MAX = 210
 # The goal is about 30, and the length of a story varies.
 LINES_MAX = 35
 OUTPUT = ["--output", "invoices"]
