@@ -222,6 +222,10 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
         operator.expect('heliograph standby failback --yes || echo "exit code $?"', "exit code 3",
                         "User:mirror", "--operation Write", "--group billing",
                         "--operation ClusterAction", "administrator to --from")
+        # The group has read only a part of the orders that the standby never got.
+        failback = operator.blocks[0].rstrip()
+        operator.expect(f'{failback} || echo "exit code $?"', "exit code 3", "--offsets")
+        operator.blocks[0] = f"{failback} --offsets standby"
         operator.expect(f"{operator.blocks[0].rstrip()} --dry-run", "510 new records",
                         "80 records that the standby never got")
         # A run can finish its copy before the kill, so count only on the invoices that are new.

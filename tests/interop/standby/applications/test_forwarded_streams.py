@@ -138,7 +138,9 @@ def test_streams_keeps_running_and_counts_exactly_when_kafka_is_killed(kafka, ap
                       f"new counts after {time.monotonic() - killed:.1f} s")
                 application.wait_counted(range(application.input.sent))
                 kafka.restart()
-                if "state directories" in standby.fail_back(application.stop):
+                # Kafka may have stored records just before the kill that the standby never got.
+                printed = standby.fail_back(application.stop, "--offsets", "standby")
+                if "state directories" in printed:
                     shutil.rmtree(application.state)
             assert counts(kafka) == counts(standby)
         with application.on(standby):
