@@ -372,7 +372,10 @@ impl Move<'_> {
             [user, User::Everybody].iter().any(|user| changed.contains(&(self.to, *user, topic)))
         };
         let mut users = left.readers.symmetric_difference(&found.readers);
-        let user = users.find(|user| !(may_be_own && is_own(**user)))?;
+        // `--acls merge` keeps the denials that only Kafka has.
+        let merges = self.is_failback() && self.command.has("merge");
+        let may_differ = |user: &User| may_be_own || (merges && !found.readers.contains(user));
+        let user = users.find(|user| !(may_differ(user) && is_own(**user)))?;
         let rule = if found.readers.contains(user) { "reader-added" } else { "reader-missing" };
         Some((rule, format!("the permission of {user} differs")))
     }

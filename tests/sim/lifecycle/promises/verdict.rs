@@ -101,8 +101,15 @@ impl Promise for TrueVerdict {
                 || has_nothing_to_decide(cluster, rest.view, ledger);
             if is_decided && ledger.faults.is_healthy(cluster) && !rest.is_ready(cluster) {
                 let readiness = &report.readiness;
-                let blocker =
-                    readiness.blockers().find(|found| !self.is_due(cluster, &found.problem));
+                // A chain's end cannot repair its keys before its source has.
+                let awaits_source = |problem: &Problem| {
+                    cluster == Cluster::C
+                        && !ledger.faults.can_copy(Cluster::B)
+                        && problem.code() == "may-lack-tombstones"
+                };
+                let blocker = readiness.blockers().find(|found| {
+                    !self.is_due(cluster, &found.problem) && !awaits_source(&found.problem)
+                });
                 if blocker.is_none() && readiness.blockers().next().is_some() {
                     continue;
                 }
