@@ -35,7 +35,10 @@ const HOUR: i64 = 3_600_000;
 pub(super) fn compacted() -> LogConfig {
     let compaction =
         CompactionConfig { dirty_ratio_min: 0.0, delete_retention_ms: HOUR, ..Default::default() };
-    LogConfig { flush_messages: 1, compaction: Some(compaction), ..small() }
+    // A generated history can last for days, and no producer may be forgotten in it.
+    let producer_id_expiration_ms = 1_000 * HOUR;
+    let compaction = Some(compaction);
+    LogConfig { flush_messages: 1, compaction, producer_id_expiration_ms, ..small() }
 }
 
 pub(super) fn compact(bench: &Bench, now: i64) {
