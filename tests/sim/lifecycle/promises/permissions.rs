@@ -83,6 +83,7 @@ impl Permissions {
         let mut violations = Vec::new();
         let is_failback =
             event.command().is_some_and(|(_, command, _)| command.does(&["failback", "restore"]));
+        let is_drop = event.command().is_some_and(|(_, command, _)| command.does(&["drop"]));
         let takes_acls = event.command().is_some_and(|(_, command, _)| {
             command.choice(ChangeSubject::Acls) == Some(BackfillCluster::Standby)
         });
@@ -92,7 +93,8 @@ impl Permissions {
         };
         for (cluster, partition, before) in event.before.all() {
             let Some(after) = event.after.get(cluster, partition) else { continue };
-            if changes_acls(cluster) {
+            // The copy that replaces a dropped topic is closed until its source's ACLs are here.
+            if changes_acls(cluster) || (is_drop && before.topic_id != after.topic_id) {
                 continue;
             }
             let topic = partition.topic();
