@@ -87,6 +87,11 @@ impl OffsetChanges {
         })
     }
 
+    /// Whether the current copy is the partition's first one since its start.
+    pub(in crate::mirrors) fn is_first(&self, id: TopicIdPartition) -> bool {
+        self.partitions.get(&id).is_some_and(|known| known.is_first)
+    }
+
     /// Whether this broker has seen another commit of the group at the source since the start.
     pub(in crate::mirrors) fn has_changed(
         &self,

@@ -40,7 +40,8 @@ pub struct OffsetOrigin {
     /// The last offset that a transaction committed here while writes were forwarded, after
     /// `stopped_at`; -1 if there is none, or if a client has rewound the group since.
     pub transaction_offset: i64,
-    /// Whether `copied_offset` may be above the source's, because the log here began later.
+    /// Whether `copied_offset` may be above the source's, because the log here began later, or
+    /// because a swap has translated the group's own progress.
     pub may_be_raised: bool,
     /// Whether `copied_offset` comes from the swap of a failback, and not from a sync.
     pub is_swapped: bool,

@@ -297,32 +297,42 @@ fn lagging_groups_that_go_on_during_the_drain_resume_at_their_next_records() {
 }
 
 #[test]
-#[ignore = "long: minutes of virtual time"]
-fn standby_keeps_a_swapped_offset_that_kafka_forgets_and_the_next_failback_restores_it() {
+fn reset_on_kafka_is_copied_right_after_a_swap_and_the_next_failback_keeps_it() {
     run(async |trip| {
         let Trip { kafka, standby, .. } = trip;
         trip.fail_over().await;
         standby.write(100..110).await;
         standby.consume("g", 103).await;
-        trip.run("failback").await;
+        trip.swap("").await;
+
         kafka.consume("g", 2).await;
+        standby.site.cluster.to_source.heal();
         sleep(SOME_SYNCS).await;
+        standby.expect(&[("g", 3)]).await;
+
         trip.fail_over().await;
-        standby.expect(&[("g", 104)]).await;
-        assert_eq!(named_by(&trip.run("failback").await, "groups-restored"), json!(["g"]));
-        trip.expect_on_both(&[("g", 104)]).await;
-        for last in [104, 2] {
-            kafka.consume("g", last).await;
-            sleep(SOME_SYNCS).await;
-            standby.expect(&[("g", 105)]).await;
-        }
-        // Once the group goes on minutes later, the standby follows its resets again.
-        sleep(Duration::from_secs(300)).await;
-        for last in [105, 2] {
-            kafka.consume("g", last).await;
-            sleep(SOME_SYNCS).await;
-            standby.expect(&[("g", last + 1)]).await;
-        }
+        assert_eq!(named_by(&trip.run("failback").await, "groups-restored"), json!([]));
+        trip.expect_on_both(&[("g", 3)]).await;
+    });
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn group_that_a_failback_has_left_out_is_not_rewound_when_it_is_included_again() {
+    run(async |trip| {
+        let Trip { kafka, standby, .. } = trip;
+        trip.set("mirror.groups.exclude", "idle").await;
+        standby.consume("idle", 7).await;
+        trip.fail_over().await;
+        standby.write(100..110).await;
+        trip.run("failback").await;
+        sleep(SOME_SYNCS).await;
+
+        trip.set("mirror.groups.exclude", "other").await;
+        sleep(SOME_SYNCS).await;
+
+        kafka.expect(&[("idle", 6)]).await;
+        standby.expect(&[("idle", 8)]).await;
     });
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use protocol::ids::TopicIdPartition;
+use protocol::offset_origin::OffsetOrigin;
 use raft::{MetadataImage, Site};
 
 use crate::mirrors::offsets::changes::OffsetChanges;
@@ -40,16 +41,25 @@ impl<'a> RewindRules<'a> {
         found: &SourceOffset,
         at_destination: i64,
     ) -> Option<bool> {
-        let floor = self.swapped_offset(group, id);
-        if floor.is_some_and(|floor| found.offset < floor && floor <= at_destination) {
-            // The source's offset may have been noted long before that truncation.
-            return Some(self.has_lost_results);
+        let origin = self.origins.get(group, id).unwrap_or_default();
+        if self.is_swapped(id, origin)
+            && found.offset < origin.copied_offset
+            && origin.copied_offset <= at_destination
+        {
+            if self.has_lost_results {
+                // The source's offset may have been noted long before that truncation.
+                return Some(true);
+            }
+            if origin.may_be_raised {
+                // A failback leaves out the excluded groups. If one is included later, the source
+                // still has the offset that it has left behind there, which is no reset.
+                return Some(changes.is_first(id) || changes.has_changed(id, group, found));
+            }
         }
 
         if self.image.policy(id.topic_id).writes == Site::Here {
             return None;
         }
-        let origin = self.origins.get(group, id).unwrap_or_default();
         if origin.has_local_progress {
             let has_changed = changes.has_changed(id, group, found);
             return Some(has_changed || changes.is_deferred(id, group, at_destination));
@@ -61,12 +71,10 @@ impl<'a> RewindRules<'a> {
         follows_source.then_some(true)
     }
 
-    /// The offset that the last failback has given the group, or that was copied soon afterwards.
-    /// No copy rewinds the group below it: the failback's commits are the first that a crash of
-    /// the source loses, and the group would repeat all its work of the outage.
-    fn swapped_offset(&self, group: &str, id: TopicIdPartition) -> Option<i64> {
-        let origin = self.origins.get(group, id).filter(|origin| origin.is_swapped)?;
-        self.image.topics.partition(id)?.history.is_swapped.then_some(origin.copied_offset)
+    /// Whether the last failback has given a group its offset, or that was copied soon afterwards.
+    fn is_swapped(&self, id: TopicIdPartition, origin: OffsetOrigin) -> bool {
+        let partition = self.image.topics.partition(id);
+        origin.is_swapped && partition.is_some_and(|partition| partition.history.is_swapped)
     }
 }
 

@@ -49,8 +49,8 @@ pub trait MirroredPartitions: StandbyMetadata + Debug + Send {
         None
     }
 
-    /// The origin of an offset that the mirror copies. Soon after a swap it is protected like the
-    /// swapped one, because a crash of the source could still lose both.
+    /// The origin of an offset that the mirror copies. Soon after a swap it counts as swapped too,
+    /// because the failback may have yet to return its group.
     fn origin_of_copy(
         &self,
         partition: TopicIdPartition,
@@ -143,7 +143,8 @@ pub trait MirroredPartitions: StandbyMetadata + Debug + Send {
     }
 
     /// The origin of an offset after a change. A failback leaves both clusters with the same
-    /// offset, so the group's earlier progress here no longer sets it apart from a copy.
+    /// offset, so the group's earlier progress here no longer sets it apart from a copy. Only
+    /// a group that ran here during mirroring can have been left out, and be above the source's.
     fn origin_after_change(
         &self,
         partition: TopicIdPartition,
@@ -152,7 +153,11 @@ pub trait MirroredPartitions: StandbyMetadata + Debug + Send {
     ) -> OffsetOrigin {
         match change.swapped.filter(|swapped| swapped.offset >= 0) {
             Some(swapped) => OffsetOrigin {
-                may_be_raised: previous.may_be_raised && previous.is_copy(),
+                may_be_raised: if previous.is_copy() {
+                    previous.may_be_raised
+                } else {
+                    previous.has_local_progress
+                },
                 is_swapped: true,
                 ..OffsetOrigin::of_copy(swapped.offset, self.stopped_at(partition))
             },
