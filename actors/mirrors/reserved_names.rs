@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use mirror::SourceError;
 use mirror::patterns::TopicPatterns;
-use mirror::problem::Problem;
 use protocol::ids::TopicName;
 use raft::{MetadataImage, MirrorName};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::context::MirrorContext;
 use super::error::Error;
-use super::source::scan::MetadataScan;
+use super::source::scan::{MetadataScan, TopicListing};
 use super::source::{self, check_cluster};
 use super::sync::on_demand::add_scanned;
 use super::{RunningMirrors, client_queries};
@@ -60,15 +59,16 @@ impl ReservedNames {
 pub struct SourceTopics {
     /// The topics that it has, and that the mirror is going to copy.
     pub found: BTreeSet<TopicName>,
-    /// The topics on which it has given no answer, although it is not known to be down.
+    /// The topics on which it has given no answer, although it is not known to be down, and those
+    /// of another cluster at its address.
     pub undecided: BTreeSet<TopicName>,
     last_scan: Option<(MirrorContext, MetadataScan)>,
 }
 
 impl SourceTopics {
-    /// Looks for topics at a mirror's source. If that is known to be unusable, and fails once
-    /// more, they count as missing: this cluster must work without it, and the verdict names a
-    /// name that is taken.
+    /// Looks for topics at a mirror's source. A name is free if the cluster at that address lacks
+    /// it. All are free if the source is known to be unusable, and fails once more: this cluster
+    /// must work without it, and the verdict names a name that is taken.
     pub async fn find(
         host: &Arc<Host>,
         mirrors: &RunningMirrors,
@@ -92,10 +92,17 @@ impl SourceTopics {
             let attempt = Box::pin(scan_source(host, mirrors, mirror, &names));
             let is_unusable = match timeout_at(limit, attempt).await {
                 Ok(Ok((context, scan))) => {
+                    if check_cluster(host, mirror, scan.cluster_id.as_deref()).is_err() {
+                        // It may be a rebuilt source, which a restore will accept.
+                        let listing = scan.listing();
+                        topics.undecided.retain(|name| {
+                            listing.topics.contains_key(name) || is_unanswered(&listing, name)
+                        });
+                        break;
+                    }
                     topics.add(context, scan);
                     false
                 }
-                Ok(Err(Error::Problem(Problem::ClusterChanged { .. }))) => true,
                 // A broker that fetches nothing learns of an outage only from a probe.
                 Ok(Err(_)) | Err(_) => {
                     if let Some(handle) = mirrors.get(mirror) {
@@ -117,9 +124,7 @@ impl SourceTopics {
 
     fn add(&mut self, context: MirrorContext, scan: MetadataScan) {
         let listing = scan.listing();
-        self.undecided.retain(|name| {
-            matches!(listing.refused.get(name), Some(SourceError::Temporary { .. }))
-        });
+        self.undecided.retain(|name| is_unanswered(&listing, name));
         let listed = listing.topics.into_iter().filter(|(_, topic)| !topic.internal);
         self.found.extend(listed.map(|(name, _)| name));
         self.last_scan = Some((context, scan));
@@ -137,6 +142,10 @@ impl SourceTopics {
     }
 }
 
+fn is_unanswered(listing: &TopicListing, name: &TopicName) -> bool {
+    matches!(listing.refused.get(name), Some(SourceError::Temporary { .. }))
+}
+
 async fn scan_source(
     host: &Arc<Host>,
     mirrors: &RunningMirrors,
@@ -145,7 +154,6 @@ async fn scan_source(
 ) -> Result<(MirrorContext, MetadataScan), Error> {
     let context = client_queries::context_despite_outage(host, mirrors, mirror).await?;
     let scan = source::scan(&context.client, Some(names), SOURCE_WAIT).await?;
-    check_cluster(host, mirror, scan.cluster_id.as_deref())?;
     Ok((context, scan))
 }
 

@@ -127,7 +127,8 @@ pub async fn take_existing(
         results.extend(topics.undecided.iter().map(|name| {
             let message = format!(
                 "The source of mirror '{mirror}' has not said whether it has topic '{name}', \
-                 which the mirror would copy. Try again."
+                 which the mirror would copy. Try again. If this persists, check the mirror, or \
+                 add the topic to mirror.topics.exclude."
             );
             refusal(name, ErrorCode::RequestTimedOut, message)
         }));
