@@ -29,7 +29,7 @@ use crate::host::leader_client;
 pub(super) const START: i64 = 0;
 
 /// An offset that is located at a log's high watermark.
-pub const END: i64 = i64::MAX;
+pub(super) const END: i64 = i64::MAX;
 
 /// A partition that is a copy of the source's.
 #[derive(Clone, Copy)]

@@ -8,9 +8,8 @@ use protocol::ids::{Offset, PartitionIndex, TopicIdPartition};
 use protocol::messages::locate_offsets_request::LocatePartition;
 use raft::TopicImage;
 
-pub use super::END;
 use super::histories::SourceHistories;
-use super::{Located, START, call_leaders, locate_offsets, partition_ids};
+use super::{END, Located, START, call_leaders, locate_offsets, partition_ids};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::source;
 use crate::mirrors::source::scan::MetadataScan;

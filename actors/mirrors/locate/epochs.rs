@@ -1,12 +1,14 @@
 //! Asks the source's leaders where epochs end. A log in which an epoch still reaches an offset has
 //! the same history up to there.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition, TopicName};
 use protocol::messages::OffsetForLeaderEpochRequest;
 use protocol::queries::EpochQuery;
+use tokio::time::timeout;
 
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::source::SOURCE_TIMEOUT;
@@ -22,14 +24,18 @@ pub(in crate::mirrors) struct EpochProbe {
     pub offset: Offset,
 }
 
-/// The partitions whose leaders confirm that they have the epoch, and that it reaches the offset.
-pub(in crate::mirrors) async fn with_same_history(
+/// Whether each partition's leader has the epoch, and that reaches the offset. A partition is
+/// missing if its leader has not answered, or has taken longer than `wait`.
+pub(in crate::mirrors) async fn have_same_history(
     context: &MirrorContext,
     probes: &[EpochProbe],
-) -> BTreeSet<TopicIdPartition> {
-    let reaching = reaching_epochs(context, probes).await;
-    let confirmed = probes.iter().filter(|probe| reaching.get(&probe.id) == Some(&probe.epoch));
-    confirmed.map(|probe| probe.id).collect()
+    wait: Option<Duration>,
+) -> BTreeMap<TopicIdPartition, bool> {
+    let answers = ask_leaders(context, probes, wait).await;
+    let compared = probes
+        .iter()
+        .filter_map(|probe| Some((probe.id, *answers.get(&probe.id)? == Some(probe.epoch))));
+    compared.collect()
 }
 
 /// Each log's last epoch that is not above the probed one, if it reaches the offset.
@@ -37,6 +43,16 @@ pub(in crate::mirrors) async fn reaching_epochs(
     context: &MirrorContext,
     probes: &[EpochProbe],
 ) -> BTreeMap<TopicIdPartition, LeaderEpoch> {
+    let answers = ask_leaders(context, probes, None).await;
+    answers.into_iter().filter_map(|(id, epoch)| Some((id, epoch?))).collect()
+}
+
+/// Like [`reaching_epochs`], but a partition is missing only if it has no answer within `wait`.
+async fn ask_leaders(
+    context: &MirrorContext,
+    probes: &[EpochProbe],
+    wait: Option<Duration>,
+) -> BTreeMap<TopicIdPartition, Option<LeaderEpoch>> {
     let mut by_leader: BTreeMap<i32, Vec<&EpochProbe>> = BTreeMap::new();
     for probe in probes {
         by_leader.entry(probe.leader).or_default().push(probe);
@@ -44,14 +60,13 @@ pub(in crate::mirrors) async fn reaching_epochs(
 
     let mut queries = Vec::new();
     for (leader, probes) in &by_leader {
-        queries.push(ask_leader(context, *leader, probes));
+        let query = ask_leader(context, *leader, probes);
+        queries.push(timeout(wait.unwrap_or(Duration::MAX), query));
     }
-    let answers = join_all(queries).await.into_iter().flatten();
-    answers.filter_map(|(id, epoch)| Some((id, epoch?))).collect()
+    join_all(queries).await.into_iter().flatten().flatten().collect()
 }
 
-/// Like [`reaching_epochs`], for one leader. A partition is missing only if it has no answer.
-pub(super) async fn ask_leader(
+async fn ask_leader(
     context: &MirrorContext,
     leader: i32,
     probes: &[&EpochProbe],

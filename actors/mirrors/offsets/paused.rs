@@ -11,9 +11,8 @@ use raft::{MetadataImage, TopicImage};
 
 use super::round_state::ComparedPauses;
 use crate::mirrors::context::MirrorContext;
-use crate::mirrors::locate::ends::END;
 use crate::mirrors::locate::halted::are_continued;
-use crate::mirrors::locate::locate_offsets;
+use crate::mirrors::locate::{END, locate_offsets};
 use crate::mirrors::source::SOURCE_TIMEOUT;
 use crate::mirrors::source::scan::MetadataScan;
 

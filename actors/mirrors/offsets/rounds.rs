@@ -33,7 +33,7 @@ use super::round_state::{ComparedPauses, OffsetRound};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::Error;
 use crate::mirrors::locate::ends::query_ends;
-use crate::mirrors::locate::epochs::{reaching_epochs, with_same_history};
+use crate::mirrors::locate::epochs::{have_same_history, reaching_epochs};
 use crate::mirrors::locate::histories::SourceHistories;
 use crate::mirrors::locate::{self, Located};
 use crate::mirrors::offsets::groups::{GroupOffsets, SourceGroups, SourceOffset};
@@ -258,7 +258,8 @@ async fn probe_new_leaders(
 ) -> BTreeSet<TopicIdPartition> {
     let pending = &context.shared.syncs.rounds.pending;
     let probes = pending.lock().as_ref().map(|round| round.histories.election_probes(newest));
-    with_same_history(context, &probes.unwrap_or_default()).await
+    let answers = have_same_history(context, &probes.unwrap_or_default(), None).await;
+    answers.into_iter().filter_map(|(id, is_same)| is_same.then_some(id)).collect()
 }
 
 /// Finds the epochs at the pending round's watermarks, so that it can outlast elections.
@@ -466,7 +467,7 @@ impl Located {
         }
         let id = TopicIdPartition { topic_id: topic.id, partition: *partition };
         let is_unconfirmed = histories.is_some_and(|histories| self.is_unconfirmed(id, histories));
-        match (self.copies.get(&id), self.offsets.get(&(id, locate::ends::END))) {
+        match (self.copies.get(&id), self.offsets.get(&(id, locate::END))) {
             _ if is_unconfirmed => CopyProgress::Unconfirmed,
             (Some(copy), Some(end)) if copy.is_mirroring => CopyProgress::Mirroring {
                 last_stable: copy.last_stable,

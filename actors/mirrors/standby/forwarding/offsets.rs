@@ -96,17 +96,8 @@ pub(super) async fn may_forward(
         }
     }
 
-    let is_unanswered = AtomicBool::new(false);
-    let group = SourceGroup {
-        context: MirrorContext { host: Arc::clone(host), shared, client },
-        image: &image,
-        group_id: &request.group_id,
-        topics: ids.iter().map(|id| id.topic_id).collect(),
-        by_source_id: BTreeMap::new(),
-        is_unanswered: &is_unanswered,
-        queues_until: Instant::now(),
-    };
-    let withheld = Box::pin(group.withheld_topics(&ids)).await;
+    let context = MirrorContext { host: Arc::clone(host), shared, client };
+    let withheld = Box::pin(local_logs::withheld_topics(&context, &image, &ids)).await;
     withheld.is_ok_and(|topics| topics.is_empty())
 }
 

@@ -20,14 +20,15 @@ use protocol::queries::{EARLIEST, LATEST};
 use raft::{MetadataImage, TopicImage};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::local_logs::is_unreported_pause;
 use super::{COMPARISON_WAIT, SourceGroup, TIMEOUT};
 use crate::host::{Host, leader_offsets};
 use crate::limits::log_limit::Shortened;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::guard;
-use crate::mirrors::locate::ends::{END, query_ends};
+use crate::mirrors::locate::ends::query_ends;
 use crate::mirrors::locate::histories::SourceHistories;
-use crate::mirrors::locate::{halted, locate_offsets};
+use crate::mirrors::locate::{END, halted, locate_offsets};
 use crate::mirrors::source::scan::MetadataScan;
 use crate::mirrors::source::{self, check_cluster};
 use crate::partition::mirror::services::SourcePartition;
@@ -201,7 +202,7 @@ impl SourceGroup<'_> {
                 || (!is_copy && logs.with_lost_records.contains(&id.topic_id));
             let is_unknown = logs.is_unconfirmed(id, &histories)
                 || (logs.halted_ends.contains_key(&id) && continued.get(&id) != Some(&true))
-                || self.is_unreported_pause(&logs, id)
+                || is_unreported_pause(&self.context, self.image, &logs, id)
                 || (!is_copy && logs.may_have_lost_records);
             let here = &local[&id].position;
             // Without an offset, the consumer might reset to the end.
