@@ -19,6 +19,7 @@ use crate::connection::{Connection, ConnectionOptions};
 use crate::error::Error;
 use crate::jitter::Jitter;
 use crate::running_time::{self, Instant, sleep_until, timeout_at};
+use crate::sasl::pace::is_over_rate;
 use crate::span::rounded;
 use crate::stream::Connector;
 use crate::task;
@@ -28,6 +29,9 @@ use crate::tls::{authentication_fault, is_peer_unverified};
 /// The pause after a failed authentication. More attempts would not help, and could lock the
 /// account.
 const AUTHENTICATION_BACKOFF: Backoff = Backoff::new(5_000, 5_000);
+
+/// The pause after a login that has only exceeded the peer's rate.
+const LOGIN_RATE_BACKOFF: Backoff = Backoff::new(300, 1_000);
 
 /// A link that cannot authenticate warns after this many failures in a row, and then rarely.
 const WARNING_AFTER: u32 = 8;
@@ -67,6 +71,8 @@ struct Attempt {
     address: Option<String>,
     outcome: Outcome,
     task: AbortHandle,
+    /// The last login that the peer has refused because of its rate.
+    refusal: Option<ConnectFailure>,
 }
 
 /// The outcome of an attempt. Not a watch channel: that wakes its waiters in random order, so no
@@ -138,8 +144,11 @@ impl Reconnecting {
                 // It is open, or the attempt was cancelled and another one may succeed.
                 Ok(Some(Ok(())) | None) => {}
                 Err(_) => {
-                    let reason = format!("no connection within {}", rounded(&timeout));
-                    return Err(self.shared.error(unreachable(reason)));
+                    // A peer that has refused a login must not pass for one that is down.
+                    let failure = self.shared.pending_refusal().unwrap_or_else(|| {
+                        unreachable(format!("no connection within {}", rounded(&timeout)))
+                    });
+                    return Err(self.shared.error(failure));
                 }
             }
         }
@@ -222,7 +231,7 @@ impl Shared {
         state.attempts += 1;
         let attempt = Arc::clone(self).attempt(state.attempts, address.clone(), sender);
         let task = task::spawn(attempt).abort_handle();
-        state.attempt = Some(Attempt { address, outcome: outcome.clone(), task });
+        state.attempt = Some(Attempt { address, outcome: outcome.clone(), task, refusal: None });
         Ok(ConnectStep::Await(outcome))
     }
 
@@ -239,7 +248,7 @@ impl Shared {
         };
         let opened = tokio::select! {
             biased;
-            opened = self.open(address.clone()) => Some(opened),
+            opened = self.open_within_rate(number, address.clone()) => Some(opened),
             () = moved => None,
         };
         let mut state = self.state.lock();
@@ -273,6 +282,37 @@ impl Shared {
         drop(state);
         // All callers may have given up.
         drop(outcome.send(ended));
+    }
+
+    /// Opens a connection for attempt `number`. While the peer refuses the login only because of
+    /// its rate, this tries again, for as long as a connection may take.
+    async fn open_within_rate(
+        &self,
+        number: u64,
+        address: Option<String>,
+    ) -> Result<Connection, ConnectFailure> {
+        let until = Instant::now() + self.options.connect_timeout;
+        let mut refusals = 0;
+        loop {
+            let failure = match self.open(address.clone()).await {
+                Err(failure) if failure.is_over_rate() && Instant::now() < until => failure,
+                opened => return opened,
+            };
+            refusals += 1;
+            let seed = {
+                let mut state = self.state.lock();
+                let is_current = state.attempts == number;
+                if let Some(attempt) = state.attempt.as_mut().filter(|_| is_current) {
+                    attempt.refusal = Some(failure);
+                }
+                state.jitter.next_u64()
+            };
+            sleep(LOGIN_RATE_BACKOFF.delay(refusals, seed)).await;
+        }
+    }
+
+    fn pending_refusal(&self) -> Option<ConnectFailure> {
+        self.state.lock().attempt.as_ref()?.refusal.clone()
     }
 
     async fn open(&self, address: Option<String>) -> Result<Connection, ConnectFailure> {
@@ -322,6 +362,10 @@ impl ConnectFailure {
         let fault = authentication_fault(error)
             .map(|reason| ConnectFailure::NotAuthenticated { reason, is_peer_unverified });
         fault.unwrap_or(ConnectFailure::Unreachable(otherwise))
+    }
+
+    fn is_over_rate(&self) -> bool {
+        matches!(self, ConnectFailure::NotAuthenticated { reason, .. } if is_over_rate(reason))
     }
 }
 

@@ -4,7 +4,7 @@
 mod aws;
 mod endpoint;
 mod oauth;
-mod pace;
+pub(crate) mod pace;
 pub(crate) mod scram;
 pub(crate) mod server;
 
@@ -318,7 +318,7 @@ impl<'a> Exchange<'a> {
             }
             Ready::Token(message) => self.present_token(message).await,
         };
-        if result.is_err() {
+        if result.as_ref().is_err_and(|error| !pace::is_over_rate(&error.clause())) {
             self.identity.forget().await;
         }
         result

@@ -1,5 +1,5 @@
 //! Spaces out the logins to a broker that may limit their rate. Such a broker refuses one login
-//! too many with the same error as a wrong password.
+//! too many with the same error code as a wrong password, and only its message differs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,6 +13,11 @@ const INTERVAL: Duration = Duration::from_millis(300);
 
 /// After this long, a burst of connections is no longer held up.
 const SLOW_FOR: Duration = Duration::from_secs(60);
+
+/// Whether the `reason` for a refused login is Amazon MSK's for exceeding its rate.
+pub(crate) fn is_over_rate(reason: &str) -> bool {
+    reason.contains("Too many connects")
+}
 
 #[derive(Default)]
 pub(super) struct LoginPace(Mutex<State>);

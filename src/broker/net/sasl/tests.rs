@@ -5,12 +5,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use config::{OAuthConfig, Secret, SourceSecurity};
 use protocol::api::{ApiKey, Request};
+use protocol::backoff::Backoff;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio::net::TcpListener;
 
 use super::*;
 use crate::client::{Client, ClientOptions};
 use crate::connection::tests::{Peer, echo, name_of, request};
+use crate::reconnecting::Reconnecting;
 use crate::stream::TcpConnector;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -124,6 +126,35 @@ async fn refused_login_is_not_retried_immediately() {
         assert!(matches!(error, Error::NotAuthenticated { .. }), "{error:?}");
     }
     assert_eq!(accepted.load(Ordering::SeqCst), 1);
+}
+
+#[tokio::test]
+async fn login_above_the_rate_is_tried_again() {
+    let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let error_message = Some("[c0ffee]: Too many connects".to_owned());
+    let responses = [SaslAuthenticateResponse { error_message, ..refused() }, accepted(0)];
+    let serving = tokio::spawn(async move {
+        let mut peers = Vec::new();
+        for response in responses {
+            let mut peer = Peer::new(listener.accept().await.unwrap().0);
+            peer.shake_hands(SERVED).await;
+            serve(&mut peer, vec![response]).await;
+            peers.push(peer);
+        }
+        peers
+    });
+
+    let sasl = Some(sasl(SaslConfig::Plain(credentials())));
+    let link = Reconnecting::new(
+        TcpConnector::shared(),
+        Arc::new(move || Some(address.clone())),
+        ConnectionOptions { sasl, ..ConnectionOptions::default() },
+        Backoff::new(1, 1),
+        0,
+    );
+    link.connection(30 * SECOND).await.unwrap();
+    assert_eq!(serving.await.unwrap().len(), 2);
 }
 
 #[tokio::test]
