@@ -16,7 +16,7 @@ mod rollback;
 mod saver;
 pub mod sink;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use client::Result;
@@ -39,6 +39,8 @@ use super::start::{self, outcome_with_rewinds};
 
 /// How long partitions may take to compare their log with the source's.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the first fetches are awaited. A slow source is no reason to fail the export.
+const FIRST_FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the second start may take to reach every partition.
 const TRUNCATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Polling interval for states.
@@ -126,6 +128,7 @@ pub async fn start(
         let topics: Vec<_> =
             started().filter(|topic| before.may_have_own_records(topic)).collect();
         let mut blocked = wait_until_compared(admin, mirror, &topics).await?;
+        add_outdated_copies(admin, mirror, &mut blocked).await?;
         blocked.retain(|row| is_blocked(row) || before.has_deletions(row));
         let saver = Saver::new(admin.client(), sink, on_event);
         let saved = saver.save_all(&blocked, &before.previews).await?;
@@ -153,8 +156,8 @@ pub async fn start(
     } else {
         truncate(admin, mirror, &blocked).await?
     };
-    let has_records_copied_again =
-        before.previews.values().any(|preview| preview.copied_again.minimum() > 0);
+    let has_records_copied_again = blocked.iter().any(PartitionRow::is_outdated_copy)
+        || before.previews.values().any(|preview| preview.copied_again.minimum() > 0);
     Ok(Report { outcome, export: Some(Export { saved, has_records_copied_again, truncation }) })
 }
 
@@ -250,6 +253,36 @@ async fn wait_until_compared(
         });
     }
     Ok(rows)
+}
+
+/// Waits for the first fetch of the `compared` partitions, because only that shows whether a
+/// compacted copy is outdated. Replaces the rows of those that are, and so have become blocked.
+async fn add_outdated_copies(
+    admin: &MirrorAdmin,
+    mirror: &str,
+    compared: &mut [PartitionRow],
+) -> Result<(), Error> {
+    let mut unfetched: Vec<_> =
+        compared.iter_mut().filter(|row| !is_blocked(row) && row.lag != Some(0)).collect();
+    let wait = Wait::new(FIRST_FETCH_TIMEOUT, PAUSE);
+    while !unfetched.is_empty() && wait.pause().await {
+        let rows = admin.describe(Some(mirror)).await?;
+        let mut latest: BTreeMap<_, _> =
+            rows.into_iter().map(|row| ((row.topic.clone(), row.partition), row)).collect();
+        unfetched.retain_mut(|row| {
+            let Some(new) = latest.remove(&(row.topic.clone(), row.partition)) else {
+                return false;
+            };
+            let ends = row.destination.end_offset.zip(new.destination.end_offset);
+            let is_fetched = new.lag == Some(0) || ends.is_some_and(|(old, new)| new > old);
+            let is_waiting = !is_fetched && !new.is(MirroringState::Failed);
+            if new.is_outdated_copy() {
+                **row = new;
+            }
+            is_waiting
+        });
+    }
+    Ok(())
 }
 
 /// Whether a partition has compared its log with the source's.

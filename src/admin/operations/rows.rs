@@ -168,6 +168,11 @@ impl PartitionRow {
             && !self.is_frozen()
     }
 
+    /// Whether the partition has failed because its compacted copy must be made again.
+    pub(crate) fn is_outdated_copy(&self) -> bool {
+        self.is(MirroringState::Failed) && matches!(self.reason, Some(Problem::CopyOutdated))
+    }
+
     /// Whether the partition keeps its mirror from counting as failed over.
     pub fn is_running(&self) -> bool {
         !self.has_left_source() && !self.is_deleted_copy()

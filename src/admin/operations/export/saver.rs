@@ -86,12 +86,13 @@ impl<'a> Saver<'a> {
         let topic = Topic::open(self.client, &row.topic).await?;
         let deleted = preview.and_then(|preview| preview.deletions.get(&partition));
         let deleted = deleted.cloned().unwrap_or(0..0);
-        // A partition that is being copied keeps its newer records.
-        if !row.is(MirroringState::Failed) {
+        let truncation = preview.and_then(|preview| preview.truncations.get(&partition));
+        // A partition that is being copied keeps its newer records, and an outdated copy gets
+        // them back.
+        if !row.is(MirroringState::Failed) || (row.is_outdated_copy() && truncation.is_none()) {
             return self.save_deleted(&topic, partition, &deleted, i64::MAX).await;
         }
 
-        let truncation = preview.and_then(|preview| preview.truncations.get(&partition));
         // If the preview found nothing to truncate, only later writes can have blocked the start.
         let from = truncation.copied().unwrap_or(row.stop.mirrored_end());
         let end = topic.end(partition, Isolation::Uncommitted).await?;
