@@ -8,6 +8,7 @@ use client::wait::Wait;
 use client::{Error, Result};
 use mirror::MirroringState;
 use mirror::bootstrap::BootstrapTarget;
+use mirror::describe::LAG_KNOWN_FOR_MS;
 use mirror::loss::TopicLoss;
 use mirror::problem::Problem;
 use operations::admin::MirrorAdmin;
@@ -17,12 +18,16 @@ use operations::rows::PartitionRow;
 use operations::stop::report::StopSummary;
 use operations::stop::{self, Stopped, source};
 use protocol::ids::TopicPartition;
+use protocol::messages::check_mirror_source_request::SourceCheck;
+use protocol::messages::check_mirror_source_response::SourceStatus;
 use tokio::time::timeout;
 
 use crate::codes::StandbyNotice;
 
 /// How long the mirror's own fetches are watched for a sign of a slow source.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a source that seems alive gets for a second query, in milliseconds.
+const SLOW_QUERY_TIMEOUT_MS: i32 = 5_000;
 /// After this long, a failover goes on without knowing what it will lose.
 const PREVIEW_TIMEOUT: Duration = Duration::from_secs(8);
 const POLL_PAUSE: Duration = Duration::from_millis(250);
@@ -168,34 +173,28 @@ impl Standby {
             Box::pin(preview_in_time(admin, &request)),
             Box::pin(source::observe(admin, &query, &topics, Duration::ZERO))
         );
-        let ends = source::ends(&observed.status);
-        let has_responded = observed.status.heard_ms >= 0 && observed.status.errors.is_empty();
-        // A source that turns the mirror away may well serve its applications.
-        let is_refused = observed.status.errors.iter().map(Problem::decode).any(|error| {
-            matches!(error, Problem::NotAuthorized { .. } | Problem::NotAuthenticated { .. })
-        });
-        let mut deleted = Vec::new();
-        let mut working = Vec::new();
-        let mut unavailable = Vec::new();
-        for row in self.changed_by_stop() {
-            match ends.get(&(row.topic.as_str(), row.partition)) {
-                Some(0..) => working.push(row),
-                None if is_refused => working.push(row),
-                None if has_responded => deleted.push(row),
-                Some(_) | None => unavailable.push(row),
+        let mut status = observed.status;
+        let mut ends = Ends::of(&status, self.changed_by_stop());
+        if !is_in_a_hurry {
+            let fetched = self.take_fetched(admin, &mut ends.unknown, status.refuses_connections);
+            ends.working.extend(fetched.await);
+            if ends.may_be_slow(&status)
+                && let Some(later) = query_slow_source(admin, &query).await
+            {
+                let Ends { working, unknown, deleted } = Ends::of(&later, ends.unknown);
+                ends.working.extend(working);
+                ends.deleted.extend(deleted);
+                ends.unknown = unknown;
+                status.partitions.extend(later.partitions);
             }
         }
-        if !is_in_a_hurry {
-            let refuses_connections = observed.status.refuses_connections;
-            working.extend(self.take_fetched(admin, &mut unavailable, refuses_connections).await);
-        }
+        let Ends { mut working, unknown: mut unavailable, mut deleted } = ends;
         // A deleted topic says nothing about the source's health, unless nothing else is left.
         if working.is_empty() {
             unavailable.append(&mut deleted);
         }
         let is_readable = !working.is_empty();
-        let below =
-            observed.status.partitions.iter().filter(|partition| partition.is_below_min_isr);
+        let below = status.partitions.iter().filter(|partition| partition.is_below_min_isr);
         let below: BTreeSet<_> =
             below.map(|partition| (&partition.topic_name, partition.partition_index)).collect();
         unavailable.extend(working.extract_if(.., |row| {
@@ -248,6 +247,66 @@ impl Standby {
         }
         fetched
     }
+}
+
+/// Partitions, sorted by what the source has said about their ends.
+#[derive(Default)]
+struct Ends<'a> {
+    working: Vec<&'a PartitionRow>,
+    unknown: Vec<&'a PartitionRow>,
+    deleted: Vec<&'a PartitionRow>,
+}
+
+impl<'a> Ends<'a> {
+    fn of(status: &SourceStatus, rows: impl IntoIterator<Item = &'a PartitionRow>) -> Ends<'a> {
+        let offsets = source::ends(status);
+        let has_responded = status.heard_ms >= 0 && status.errors.is_empty();
+        // A source that turns the mirror away may well serve its applications.
+        let is_refused = status.errors.iter().map(Problem::decode).any(|error| {
+            matches!(error, Problem::NotAuthorized { .. } | Problem::NotAuthenticated { .. })
+        });
+
+        let mut ends = Ends::default();
+        for row in rows {
+            match offsets.get(&(row.topic.as_str(), row.partition)) {
+                Some(0..) => ends.working.push(row),
+                None if is_refused => ends.working.push(row),
+                None if has_responded => ends.deleted.push(row),
+                Some(_) | None => ends.unknown.push(row),
+            }
+        }
+        ends
+    }
+
+    /// Whether the source may only have been too slow to report on a partition that no fetch can
+    /// vouch for. A source that has been silent towards all running fetches gets no more time.
+    fn may_be_slow(&self, status: &SourceStatus) -> bool {
+        let is_untested =
+            !status.refuses_connections && self.unknown.iter().copied().all(is_unwatched);
+        let may_be_alive = status.heard_ms >= 0 || !self.working.is_empty() || is_untested;
+        let is_undecided = |row: &&PartitionRow| {
+            let was_fetched = row.is(MirroringState::Mirroring) && row.lag.is_some();
+            row.source.outage.is_none() && !was_fetched
+        };
+        may_be_alive && self.unknown.iter().any(is_undecided)
+    }
+}
+
+/// Whether a copy has had no chance to notice a silence of its source: it does not fetch, as when
+/// it is paused, or has only just begun to.
+fn is_unwatched(row: &PartitionRow) -> bool {
+    let has_just_begun = row.lag.is_none()
+        && row.reason.is_none()
+        && row.source.age_ms.is_none_or(|age_ms| age_ms < LAG_KNOWN_FOR_MS);
+    row.source.outage.is_none()
+        && !row.has_left_source()
+        && (has_just_begun || !row.is(MirroringState::Mirroring))
+}
+
+/// Queries the source again, with more time. Returns `None` if the standby does not respond.
+async fn query_slow_source(admin: &MirrorAdmin, query: &TopicRequest<'_>) -> Option<SourceStatus> {
+    let check = SourceCheck { timeout_ms: SLOW_QUERY_TIMEOUT_MS, ..SourceCheck::default() };
+    timeout(PREVIEW_TIMEOUT, Box::pin(admin.check_source(query, check))).await.ok()?.ok()
 }
 
 /// Whether the cause of an outage can still hold although the partition's leader has responded

@@ -7,7 +7,7 @@ use protocol::ids::{Offset, TimestampMs};
 pub const NO_GROUPS: TimestampMs = TimestampMs(-2);
 
 /// How long a lag counts as known after a fetch response. Later, the source may have grown.
-pub(crate) const LAG_KNOWN_FOR_MS: i64 = 5_000;
+pub const LAG_KNOWN_FOR_MS: i64 = 5_000;
 
 /// For every this many partitions, a describe request waits 1 ms for stops to finish.
 const AWAITED_PARTITIONS_PER_MS: usize = 2;
