@@ -243,7 +243,14 @@ impl<'a> Backfill<'a> {
         &mut self,
         pending: PendingOffsets,
     ) -> Result<(Vec<BackfillGroup>, Option<Blocker>)> {
-        Box::pin(self.compare_offsets(pending, ListedConflicts::Undecided)).await
+        Box::pin(self.compare_offsets(pending, ListedConflicts::Present)).await
+    }
+
+    /// The refusal that [`Self::choose_offsets`] would return now, or once the groups that run on
+    /// the standby have read on.
+    pub async fn foresee_choice(&mut self) -> Result<Option<Blocker>> {
+        let choice = self.compare_offsets(PendingOffsets::Ignore, ListedConflicts::Undecided);
+        Ok(Box::pin(choice).await?.1)
     }
 
     async fn compare_offsets(

@@ -6,7 +6,8 @@ use std::time::Duration;
 use protocol::batch::BatchBuilder;
 use protocol::control::TransactionEnd;
 use protocol::ids::TopicPartition;
-use protocol::messages::DeleteGroupsRequest;
+use protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use protocol::messages::{DeleteGroupsRequest, JoinGroupRequest};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -122,6 +123,79 @@ fn work_on_both_clusters_is_found_whatever_the_times_of_kafkas_records_and_commi
             assert_eq!(output.json["offsetConflicts"][0]["standby"]["skipped"], skipped);
         });
     }
+}
+
+/// Kafka gets two records of its own, and the group reads up to them there. The standby gets one.
+async fn diverge_after_a_commit_on_kafka(desk: &Desk) {
+    let kafka = &desk.pair.source;
+    fail_over(desk).await;
+    kafka.write(&TopicPartition::new(TOPIC, 0), BatchBuilder::new(), &[150, 151]).await.unwrap();
+    kafka.commit(0, 1).await;
+    write(&desk.pair.standby, TOPIC, 102).await;
+}
+
+/// Gives the group a member on the standby, which commits nothing and expires after 20 seconds.
+async fn join_on_standby(desk: &Desk) {
+    let protocol = JoinGroupRequestProtocol { name: "range".into(), ..Default::default() };
+    let join = JoinGroupRequest {
+        group_id: GROUP.into(),
+        group_instance_id: Some("reader".into()),
+        session_timeout_ms: 20_000,
+        rebalance_timeout_ms: 20_000,
+        protocol_type: "consumer".into(),
+        protocols: vec![protocol],
+        ..Default::default()
+    };
+    let joined = desk.tool.standby().admin.group(GROUP).call(join).await.unwrap();
+    assert_eq!(joined.error_code, 0);
+}
+
+#[test]
+fn plan_asks_about_a_group_that_will_conflict_once_it_has_read_on() {
+    for has_member in [true, false] {
+        desk::run(Setup::Plain, async |desk| {
+            diverge_after_a_commit_on_kafka(desk).await;
+            // In neither case does the standby's offset cost anything yet.
+            if has_member {
+                join_on_standby(desk).await;
+            } else {
+                desk.pair.standby.commit(0, 1).await;
+            }
+
+            for option in ["--dry-run", "--yes"] {
+                let output = desk.standby(&format!("{FAILBACK} {option}")).await;
+                assert_eq!(output.reason(), "groups-worked-on-both", "{}", output.text);
+                let conflicts = &output.json["offsetConflicts"];
+                assert_eq!(conflicts.as_array().map(Vec::len), Some(1), "{conflicts}");
+                assert_eq!(conflicts[0]["foreseen"], true);
+            }
+            assert_eq!(values(&desk.pair.source, TOPIC), [100, 101, 150, 151]);
+
+            // The group has not read on after all, so the choice changes nothing.
+            desk.confirm(&format!("{FAILBACK} --offsets standby")).await;
+            assert_eq!(desk.pair.source.committed_by(GROUP, 0).await, Some(1));
+        });
+    }
+}
+
+#[test]
+fn group_that_begins_to_work_during_the_copy_is_asked_about_before_the_applications_stop() {
+    desk::run(Setup::Plain, async |desk| {
+        diverge_after_a_commit_on_kafka(desk).await;
+        let line = format!("{FAILBACK} --yes");
+        let commit = async {
+            while !desk.laptop.has_shown("1/4") {
+                sleep(Duration::from_millis(1)).await;
+            }
+            desk.pair.standby.commit(0, 2).await;
+        };
+        let (output, ()) = tokio::join!(Box::pin(desk.standby(&line)), Box::pin(commit));
+        assert_eq!(output.reason(), "groups-worked-on-both", "{}", output.text);
+        assert!(!output.says("Stop your applications"), "{}", output.text);
+
+        desk.confirm(&format!("{FAILBACK} --offsets standby")).await;
+        assert_eq!(desk.pair.source.committed_by(GROUP, 0).await, Some(4));
+    });
 }
 
 #[test]

@@ -22,6 +22,9 @@ pub struct BackfillOptions {
     /// source lies before the one that the mirror has copied. The former need a choice. So do
     /// repeated transactions, which are left out if the source is preferred.
     pub preferred_offsets: Option<BackfillCluster>,
+    /// Whether the run ends by moving all groups, so that it has to foresee where those that still
+    /// read on the standby will stop.
+    pub moves_running_groups: bool,
     /// Whether to go on despite conflicting schemas, lost records that would follow newer ones,
     /// commits that a restore has skipped, transactions that the selection of topics splits, or
     /// repeated transactions that cannot be left out.

@@ -194,7 +194,8 @@ impl PartitionReport {
     }
 }
 
-/// A partition in which a group has worked on both clusters since its offset was copied.
+/// A partition in which a group has worked on both clusters since its offset was copied, or will
+/// have by the time it is moved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetConflict {
     pub group: String,
@@ -203,6 +204,8 @@ pub struct OffsetConflict {
     pub at_source: SourceOffset,
     pub with_source_offset: Cost,
     pub with_standby_offset: Cost,
+    /// Whether it arises only once the group commits `on_standby`.
+    pub is_foreseen: bool,
 }
 
 /// The harm, counted in records, if a group resumes at one cluster's offset.

@@ -339,6 +339,7 @@ impl FailbackScope {
             shifts_offsets: options.shifts_offsets,
             shifted_topics: options.shifted_topics.clone(),
             preferred_offsets: options.preferred_offsets,
+            moves_running_groups: options.goal == Goal::Mirroring,
             is_forced: options.is_forced,
             left_behind: self.left_behind.clone(),
             rate_mb: options.rate_mb,

@@ -111,8 +111,9 @@ fn conflict_json(conflict: &OffsetConflict) -> Value {
         "partition": conflict.partition.partition.0,
         "offset": conflict.on_standby,
         "sourceOffset": conflict.at_source,
-    "kafka": cost(conflict.with_source_offset),
-    "standby": cost(conflict.with_standby_offset),
+        "foreseen": conflict.is_foreseen,
+        "kafka": cost(conflict.with_source_offset),
+        "standby": cost(conflict.with_standby_offset),
     })
 }
 

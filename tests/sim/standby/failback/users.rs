@@ -227,7 +227,10 @@ async fn work_on_both(story: &mut Story, choice: &str) {
     }
     assert_eq!(refused["errors"][0]["code"], "groups-worked-on-both", "{refused}");
     assert_eq!(story.kafka.end(&input()).await, end);
-    let predicted = &refused["offsetConflicts"][0][choice];
+    let conflict = &refused["offsetConflicts"][0];
+    // The group reads no further, so a foreseen conflict never arises.
+    let no_cost = json!({"repeated": 0, "skipped": 0});
+    let predicted = if conflict["foreseen"] == true { &no_cost } else { &conflict[choice] };
 
     story.is_paused = true;
     Box::pin(story.fail_back(&format!("--offsets {choice}"))).await;

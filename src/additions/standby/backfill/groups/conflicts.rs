@@ -52,6 +52,7 @@ pub async fn describe(partition: &PartitionPair, pair: &OffsetPair<'_>) -> Resul
         at_source: pair.at_source,
         with_source_offset: Box::pin(cost_of_source_offset(partition, pair)).await?,
         with_standby_offset: Box::pin(cost_of_standby_offset(partition, pair)).await?,
+        is_foreseen: false,
     })
 }
 

@@ -1,7 +1,10 @@
 //! Compares the groups' offsets on both clusters. `choice.rs` decides which of them count.
 
+use std::collections::BTreeSet;
+
 use client::admin::group::commits::Commits;
 use client::admin::group::standby::origins::Origins;
+use protocol::offset_origin::OffsetOrigin;
 
 use super::conflicts;
 use super::{BackfillGroup, Obstacle, source_offset_in};
@@ -41,14 +44,61 @@ impl BothOffsets {
         group: &'a BackfillGroup,
         partition: &'a PartitionPair,
     ) -> Option<Compared<'a>> {
+        let id = &partition.id;
+        self.compare_at(group, partition, group.offset_in(id)?, self.origin_in(partition))
+    }
+
+    fn origin_in(&self, partition: &PartitionPair) -> OffsetOrigin {
+        self.origins.get(&partition.id).copied().unwrap_or_default()
+    }
+
+    /// Compares the offsets that a group may yet commit on the standby before it is moved.
+    fn foresee<'a>(
+        &self,
+        group: &'a BackfillGroup,
+        partitions: &'a [PartitionPair],
+    ) -> Vec<Compared<'a>> {
+        let has_members = group.obstacle == Some(Obstacle::MembersOnStandby);
+        // A consumer that joins no group, such as Flink's, shows only in its commits.
+        let has_progress = partitions.iter().any(|partition| {
+            let offset = group.offset_in(&partition.id);
+            offset.is_some_and(|one| choice::is_progress(self.origin_in(partition), one.get()))
+        });
+
+        let mut foreseen = Vec::new();
+        // Once a partition is read-only, its applications have stopped.
+        for partition in partitions.iter().filter(|partition| !partition.phase.is_read_only()) {
+            let present = group.offset_in(&partition.id);
+            if !(has_members || (has_progress && present.is_some())) {
+                continue;
+            }
+            // The cost is highest where the group stands, or where the common records end.
+            let divergence = partition.checkpoint.start;
+            let lagging = present.filter(|offset| has_members && *offset < divergence);
+            let caught_up = present.map_or(divergence, |offset| offset.max(divergence));
+            let origin = choice::after_progress(self.origin_in(partition));
+            let offsets = lagging.into_iter().chain([caught_up]);
+            foreseen
+                .extend(offsets.filter_map(|one| self.compare_at(group, partition, one, origin)));
+        }
+        foreseen
+    }
+
+    fn compare_at<'a>(
+        &self,
+        group: &'a BackfillGroup,
+        partition: &'a PartitionPair,
+        on_standby: StandbyOffset,
+        origin: OffsetOrigin,
+    ) -> Option<Compared<'a>> {
         let PartitionPair { id, topic, checkpoint, .. } = partition;
         let known = &checkpoint.known_offsets;
         let at_source = source_offset_in(&self.at_source, id)?;
         let pair = OffsetPair {
             group: &group.id,
             is_share: group.is_share_group(),
-            on_standby: group.offset_in(id)?,
-            origin: self.origins.get(id).copied().unwrap_or_default(),
+            on_standby,
+            origin,
             at_source,
             read_at_source: at_source
                 .max(*self.read_at_source.get(id).unwrap_or(&SourceOffset::ZERO)),
@@ -87,10 +137,12 @@ pub enum ListedConflicts {
     All,
     /// None if the operator has chosen a cluster.
     Undecided,
+    /// Like `Undecided`, and without foreseen ones, because the groups are about to be moved.
+    Present,
 }
 
 /// Marks the offsets to leave alone at the source. Returns the partitions in which the choice of a
-/// cluster costs a group something.
+/// cluster costs a group something, or will if the group reads on.
 pub async fn compare_offsets(
     context: &BackfillContext<'_>,
     partitions: &mut [PartitionPair],
@@ -134,7 +186,7 @@ pub async fn compare_offsets(
         }
     }
 
-    if listed == ListedConflicts::Undecided && preferred.is_some() {
+    if listed != ListedConflicts::All && preferred.is_some() {
         return Ok(Vec::new());
     }
     // The plan that leaves a transaction out must say what that costs its groups.
@@ -143,10 +195,41 @@ pub async fn compare_offsets(
             || (compared.finding == GroupFinding::MustRepeat
                 && preferred == Some(BackfillCluster::Source))
     });
-    Box::pin(concurrently(
-        on_both.map(|compared| conflicts::describe(compared.partition, &compared.pair)),
-    ))
-    .await
+    let descriptions =
+        on_both.map(|compared| conflicts::describe(compared.partition, &compared.pair));
+    let mut found = Box::pin(concurrently(descriptions)).await?;
+    if listed != ListedConflicts::Present && context.options.moves_running_groups {
+        let foreseen = before.iter().zip(&comparisons);
+        let foreseen = foreseen.flat_map(|(group, offsets)| offsets.foresee(group, partitions));
+        Box::pin(add_foreseen(context, partitions, foreseen.collect(), &mut found)).await?;
+    }
+    Ok(found)
+}
+
+/// Adds the conflicts among the `foreseen` offsets, so that each group has at most one in a
+/// partition. Asking about them only once they arise would lengthen the applications' pause.
+async fn add_foreseen(
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
+    mut foreseen: Vec<Compared<'_>>,
+    found: &mut Vec<OffsetConflict>,
+) -> Result<()> {
+    Box::pin(find_conflicts(context, partitions, foreseen.iter_mut())).await?;
+    let mut known: BTreeSet<_> = found
+        .iter()
+        .map(|conflict| (conflict.group.clone(), conflict.partition.clone()))
+        .collect();
+    foreseen.retain(|Compared { partition, pair, is_conflict, .. }| {
+        *is_conflict && known.insert((pair.group.to_owned(), partition.id.clone()))
+    });
+
+    let descriptions =
+        foreseen.iter().map(|compared| conflicts::describe(compared.partition, &compared.pair));
+    for conflict in Box::pin(concurrently(descriptions)).await? {
+        found.push(OffsetConflict { is_foreseen: true, ..conflict });
+    }
+    found.sort_by(|a, b| a.group.cmp(&b.group));
+    Ok(())
 }
 
 /// Among the offsets that have moved on both clusters, marks those that need the operator's

@@ -82,6 +82,16 @@ pub fn is_progress(origin: OffsetOrigin, offset: i64) -> bool {
     !origin.is_copy() && !is_forwarded_transaction(origin) && has_changed
 }
 
+/// The origin of an offset once the group has committed more work on the standby.
+pub fn after_progress(origin: OffsetOrigin) -> OffsetOrigin {
+    // With new metadata, even a commit of the copied offset counts.
+    OffsetOrigin {
+        transaction_offset: -1,
+        has_new_metadata: true,
+        ..origin.after_commit_while_writable()
+    }
+}
+
 /// Whether the last commit belongs to a transaction that the standby forwarded to the source. Any
 /// commit after the failover clears `transaction_offset`.
 fn is_forwarded_transaction(origin: OffsetOrigin) -> bool {

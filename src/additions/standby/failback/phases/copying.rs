@@ -67,6 +67,12 @@ impl Copying {
 
         // The first searches may take long, so they precede the applications' pause.
         let began = Instant::now();
+        // A group may have begun to work on the standby during the copy.
+        if run.options.preferred_offsets.is_none()
+            && let Some(refusal) = Box::pin(backfill.foresee_choice()).await?
+        {
+            return Err(backfill::Error::Refused(vec![refusal]).into());
+        }
         let plan = &mut self.swap.plan;
         Box::pin(settlement::settle(run, plan, Some(&*backfill), &settlement::BEFORE_DRAIN))
             .await?;

@@ -122,8 +122,7 @@ async fn make_choices(backfill: &mut Backfill<'_>, confirmed: &Warnings) -> back
     groups.retain(|group| matches!(group.obstacle, None | Some(Obstacle::MembersOnStandby)));
     Box::pin(wait_for_pending_offsets(context, partitions, groups.iter())).await?;
     let mut refusals = Box::pin(repetitions::decide(context, partitions, Some(confirmed))).await?;
-    let (_, refusal) = Box::pin(backfill.choose_offsets(PendingOffsets::Ignore)).await?;
-    refusals.extend(refusal);
+    refusals.extend(Box::pin(backfill.foresee_choice()).await?);
     refuse_if_any(refusals)
 }
 

@@ -165,9 +165,11 @@ fn conflict_line(preview: &BackfillReport, preferred: Option<BackfillCluster>) -
     let costs = OffsetConflict::costs(&preview.offset_conflicts, cluster);
     let costs: Vec<_> = costs.iter().map(|cost| cost.text(Clusters::STANDBY)).collect();
     let owner = if cluster == BackfillCluster::Source { "Kafka's" } else { "the standby's" };
+    let is_foreseen = preview.offset_conflicts.iter().any(|conflict| conflict.is_foreseen);
+    let condition = if is_foreseen { " That assumes that running groups read on." } else { "" };
     (!costs.is_empty()).then(|| {
         format!(
-            "- Groups with new commits on both clusters resume at {owner} offsets: {}.",
+            "- Groups with new commits on both clusters resume at {owner} offsets: {}.{condition}",
             some_phrases(&costs)
         )
     })
