@@ -113,9 +113,10 @@ pub fn limit(
             };
             (prefix, record.last_mirror_epoch)
         }
-        _ if record.mirrored_before || log.is_empty() => {
-            (CommonPrefix::at_most(log.end), log.newest_epoch)
-        }
+        _ if log.is_empty() => (CommonPrefix::at_most(log.end), log.newest_epoch),
+        // A copy that was never stopped has lost its stored state. It has no local records, even
+        // if the source has deleted all that could show that.
+        _ if record.mirrored_before => (CommonPrefix::proven(log.end), log.newest_epoch),
         // The partition was added after the source's last sync, so none of it was copied.
         _ if source.has_copied_topic && source.is_same_topic => {
             (CommonPrefix::proven(Offset::ZERO), LeaderEpoch::NONE)
