@@ -32,6 +32,8 @@ pub struct Moves {
     changed_acls: BTreeSet<(Cluster, User, Topic)>,
     /// The topics that have been writable on each cluster before the current step.
     were_writable: BTreeSet<(Cluster, Topic)>,
+    /// Whether a failback was told to delete keys that only A has.
+    has_deleted_keys: bool,
 }
 
 /// One partition that a command has moved.
@@ -82,6 +84,7 @@ impl Promise for Moves {
 
         self.note_writes(event, ledger);
         self.note_ownership(event);
+        self.has_deleted_keys |= deletes_keys(event);
         violations.extend(check_placeholders(event));
         violations.extend(self.check_compaction(event, ledger));
         violations
@@ -145,7 +148,11 @@ impl Moves {
         let before = event.before.get(cluster, Partition::Table)?;
         let after = event.after.get(cluster, Partition::Table)?;
         let copy = event.after.get(cluster.source(), Partition::Table)?;
+        // A failback's own tombstones have the present time. As in Kafka, their segment stays open
+        // until the applications' timestamps have passed them.
+        let awaits_timestamps = self.has_deleted_keys && ledger.setup.has(Feature::OldTimestamps);
         let compacts = after.is_writable()
+            && !awaits_timestamps
             && after.policy_has("compact")
             && after.log.stable_end == after.log.end
             && after.log.end > before.log.end
@@ -165,6 +172,16 @@ impl Moves {
         let details = format!("{cluster} keeps {kept} expired tombstones, and has a running copy");
         (kept > 0).then(|| Violation::new("moves/tombstones-kept", details))
     }
+}
+
+/// Whether the step is a failback that writes tombstones of its own, for keys that only A has.
+fn deletes_keys(event: &Event<'_>) -> bool {
+    let Some((cluster, command, _)) = event.command() else { return false };
+    let table = |cluster| event.before.get(cluster, Partition::Table);
+    let Some((ours, theirs)) = table(cluster).zip(table(cluster.source())) else { return false };
+    let is_unknown = |key: &u64| ours.log.records.values().all(|record| record.key != *key);
+    command.choice(ChangeSubject::Keys) == Some(BackfillCluster::Standby)
+        && theirs.log.table().keys().any(is_unknown)
 }
 
 /// No history sets an empty policy, so it is a placeholder, and must not travel back.
@@ -372,9 +389,13 @@ impl Move<'_> {
             [user, User::Everybody].iter().any(|user| changed.contains(&(self.to, *user, topic)))
         };
         let mut users = left.readers.symmetric_difference(&found.readers);
-        // `--acls merge` keeps the denials that only Kafka has.
+        // `--acls merge` keeps the ACLs that only Kafka has. The failback lists them and asks for
+        // that option if Kafka has lost data, and otherwise must not accept a new reader.
         let merges = self.is_failback() && self.command.has("merge");
-        let may_differ = |user: &User| may_be_own || (merges && !found.readers.contains(user));
+        let may_differ = |user: &User| {
+            may_be_own
+                || (merges && (ledger.has_lossy_source(mirror) || !found.readers.contains(user)))
+        };
         let user = users.find(|user| !(may_differ(user) && is_own(**user)))?;
         let rule = if found.readers.contains(user) { "reader-added" } else { "reader-missing" };
         Some((rule, format!("the permission of {user} differs")))

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use mirror::MirroringState::{Mirroring, Paused, Pausing};
+use mirror::MirroringState::{Failed, Mirroring, Paused, Pausing};
 use mirror::problem::Problem;
 use tokio::time::Instant;
 
@@ -101,11 +101,8 @@ impl Promise for TrueVerdict {
                 || has_nothing_to_decide(cluster, rest.view, ledger);
             if is_decided && ledger.faults.is_healthy(cluster) && !rest.is_ready(cluster) {
                 let readiness = &report.readiness;
-                // A chain's end cannot repair its keys before its source has.
                 let awaits_source = |problem: &Problem| {
-                    cluster == Cluster::C
-                        && !ledger.faults.can_copy(Cluster::B)
-                        && problem.code() == "may-lack-tombstones"
+                    cluster == Cluster::C && awaits_repair_on_b(problem, rest, ledger)
                 };
                 let blocker = readiness.blockers().find(|found| {
                     !self.is_due(cluster, &found.problem) && !awaits_source(&found.problem)
@@ -163,6 +160,22 @@ impl TrueVerdict {
         })?;
         let details = format!("{cluster} reports {claim}, but its source has lost nothing");
         Some(Violation::new(format!("verdict/false-loss:{claim}"), details))
+    }
+}
+
+/// A chain's end cannot repair its keys before B has, and B repairs them only while it copies.
+fn awaits_repair_on_b(problem: &Problem, rest: &Rest<'_>, ledger: &Ledger) -> bool {
+    let is_unrepaired = rest
+        .reports
+        .get(&Cluster::B)
+        .is_some_and(|report| report.codes.contains("may-lack-tombstones"));
+    let is_cut_off = !ledger.faults.can_copy(Cluster::B);
+    let table = rest.view.get(Cluster::B, Partition::Table);
+    let is_halted = table.is_some_and(|copy| copy.is(Failed) || copy.is(Paused));
+    match problem.code() {
+        "may-lack-tombstones" => is_cut_off || (is_halted && is_unrepaired),
+        "key-repair-failed" => (is_cut_off || is_halted) && is_unrepaired,
+        _ => false,
     }
 }
 
