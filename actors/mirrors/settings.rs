@@ -2,6 +2,7 @@
 //! topic keeps and accepts. Settings that the mirror excludes are left alone, and named where they
 //! differ.
 
+pub(super) mod drained;
 pub(crate) mod write_rules;
 
 use std::collections::BTreeSet;
@@ -40,50 +41,72 @@ pub const MIN_ISR: &str = "min.insync.replicas";
 /// Topics per request to the controller.
 const TOPICS_MAX: usize = 500;
 
+/// The outcome of one sync.
+pub(super) struct SettingsSync {
+    /// What it has read from the source, so that a drain need not read that again.
+    pub(super) read: Result<TopicSettings, Error>,
+    pub(super) result: Result<(), Error>,
+}
+
 pub(super) async fn sync(
     context: &MirrorContext,
     config: &MirrorConfig,
     copied: &CopiedTopics,
     purpose: &OffsetSyncReason,
-) -> Result<(), Error> {
+) -> SettingsSync {
     // The changes of a periodic sync must not arrive after those of a drain.
     let _turn = context.shared.syncs.settings_turn.lock().await;
-    let excluded = PatternSet::new(&config.topic_properties_exclude)?;
     let image = context.host.image();
     let topics = image.followed_topics(context.mirror());
     let names: Vec<TopicName> = topics.map(|topic| topic.name.clone()).collect();
     if names.is_empty() {
-        return Ok(());
+        return SettingsSync { read: Ok(TopicSettings::new()), result: Ok(()) };
     }
 
     let client = context.client.clone();
-    let found =
+    let read =
         source::mirrored_configs(client, &image, context.mirror(), names, SOURCE_TIMEOUT).await;
+    let read = read.map_err(Error::from).inspect_err(|error| record_read_failure(context, error));
+    let result = match &read {
+        Ok(found) => Box::pin(copy(context, config, &image, found, copied, purpose)).await,
+        Err(error) => Err(error.clone()),
+    };
+    SettingsSync { read, result }
+}
+
+/// `image` is from before the source's settings were read.
+async fn copy(
+    context: &MirrorContext,
+    config: &MirrorConfig,
+    image: &MetadataImage,
+    found: &TopicSettings,
+    copied: &CopiedTopics,
+    purpose: &OffsetSyncReason,
+) -> Result<(), Error> {
+    let excluded = PatternSet::new(&config.topic_properties_exclude)?;
     let mut resources = Vec::new();
     let mut policies = Vec::new();
     let mut errors = Vec::new();
-    let found =
-        found.map_err(Error::from).inspect_err(|error| record_read_failure(context, error))?;
-    let has_changed = context.shared.syncs.settings_cache.lock().replace(&image, &found);
+    let has_changed = context.shared.syncs.settings_cache.lock().replace(image, found);
     let defaults = effective(&ExplicitSettings::new(), context.host.settings().broker());
     let delay_ms =
         config::deletion_delay_ms(image.configs.settings(ResourceKind::Mirror, context.mirror()));
-    let placeholders = possible_placeholders(context, &image, &found).await;
+    let placeholders = possible_placeholders(context, image, found).await;
 
     for (name, theirs) in found {
-        let Some(topic) = image.topics.by_name(&name) else { continue };
+        let Some(topic) = image.topics.by_name(name) else { continue };
         let id = topic.id;
-        record_left_out(context, id, &theirs, &excluded);
+        record_left_out(context, id, theirs, &excluded);
         let wanted = match theirs {
-            Ok(theirs) => to_copy(&theirs, &defaults),
+            Ok(theirs) => to_copy(theirs, &defaults),
             Err(error) => {
-                errors.push(error.into());
+                errors.push(error.clone().into());
                 continue;
             }
         };
-        let explicit = image.configs.topic_settings(&name);
+        let explicit = image.configs.topic_settings(name);
         let mut configs = changes(explicit, &wanted, &excluded);
-        configs.retain(|change| change.name != CLEANUP_POLICY || !placeholders.contains(&name));
+        configs.retain(|change| change.name != CLEANUP_POLICY || !placeholders.contains(name));
         let stored = image.last_known.policy_change(id);
         let mut policy_change = None;
         context.shared.syncs.edit_topic(id, |status| {
@@ -97,7 +120,7 @@ pub(super) async fn sync(
                 delay_ms,
                 now: context.host.clock.now(),
                 is_mirroring: copied.mirroring.contains(&id),
-                is_waived: &|key, value| purpose.applies_setting(&name, key, value),
+                is_waived: &|key, value| purpose.applies_setting(name, key, value),
                 policy_change: stored,
             };
             policy_change = status.delayed_settings.hold_back(topic, &mut configs, &delay);

@@ -63,7 +63,8 @@ pub async fn run(context: MirrorContext) {
         partitions::sync(&context, &scan, &copied.all).await.map(|()| None),
     );
 
-    let result = settings::sync(&context, &config, &copied, &OffsetSyncReason::Periodic).await;
+    let result =
+        settings::sync(&context, &config, &copied, &OffsetSyncReason::Periodic).await.result;
     let result = Box::pin(group_settings::sync(&context, result, ErrorReporting::Failures)).await;
     // A drain's last sync reports more than this one, and the stop's summary has yet to show that.
     if !(context.is_draining() && context.shared.syncs.is_failing(SyncStep::Settings)) {
@@ -90,9 +91,9 @@ pub async fn before_stop(
     Box::pin(acls::sync(context, Ok(()))).await;
     Box::pin(quotas::sync(context, Ok(()))).await;
     let copied = locate::copied_topics(context).await;
-    let result = settings::sync(context, &config, &copied, purpose).await;
-    let settings_error = result.as_ref().err().cloned();
-    let holdup = Box::pin(failures::holdup(context, &config, purpose, settings_error)).await;
+    let synced = settings::sync(context, &config, &copied, purpose).await;
+    let result = synced.result.clone();
+    let holdup = Box::pin(failures::holdup(context, purpose, synced)).await;
     Box::pin(expiry::remove_deleted(context, &config, scan, purpose)).await?;
     drop(permit);
     // This also finds the share groups that are new.

@@ -137,12 +137,28 @@ async fn describe_cluster(
             mirror.topics.clear();
         } else {
             mirror.deleted_copies = host.image().names_of_deleted_copies(name);
+            add_selections(context, mirror);
         }
     }
     let detail =
         if include_bootstrap_ports { PortDetail::TargetAndAddresses } else { PortDetail::Target };
     bootstrap_ports::add_to_descriptions(host, &mut response.mirrors, detail).await;
     response
+}
+
+/// Rules and patterns can name users, so only a caller who may list those gets the details.
+fn add_selections(context: &RequestContext, mirror: &mut detailed::DescribedMirror) {
+    let image = context.broker.host.image();
+    let shown = |selection: Vec<String>, needed: Operation, wildcard: &str| {
+        if selection.is_empty() || context.access().allows_on_cluster(needed) {
+            selection
+        } else {
+            vec![wildcard.to_owned()]
+        }
+    };
+    let name = &mirror.mirror_name;
+    mirror.acl_rules = shown(image.acl_rules(name), Operation::Describe, "*");
+    mirror.quota_patterns = shown(image.quota_patterns(name), Operation::DescribeConfigs, ".*");
 }
 
 fn is_stopping(image: &MetadataImage, mirror: &str) -> bool {

@@ -4,28 +4,33 @@
 //! No mirror changes an ACL or a quota that it has not copied. In a first move, those are this
 //! cluster's own. But when a topic returns, they may be what the source has revoked since.
 //! A standby's quotas stay its own after a failback, and each mirror looks after its own copies.
+//!
+//! A mirror that brings topics back need not select what the source's mirror has copied from here.
+//! So the comparison also covers that mirror's ACLs, quotas and topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use config::MirrorConfig;
-use mirror::SourceError;
-use mirror::acl_rules::AclRules;
+use mirror::acl_rules::{AclName, AclRules};
 use mirror::deletion::CLEANUP_POLICY;
 use mirror::likeness::acls::AclScope;
-use mirror::likeness::{self, Description, Direction, Entry, Origin, QuotaName};
+use mirror::likeness::{self, Description, Direction, Entry, Exemption, Origin, QuotaName};
 use mirror::patterns::PatternSet;
 use mirror::problem::{Item, List, Problem, Subject};
 use mirror::verdict::waivers;
 use protocol::ids::TopicName;
-use protocol::messages::DescribeClientQuotasRequest;
 use protocol::messages::check_mirror_source_response::WaitingDeletion;
+use protocol::messages::describe_mirror_details_response::DescribedMirror;
+use protocol::messages::{DescribeAclsResponse, DescribeClientQuotasRequest};
 use raft::acl::Acl;
 use raft::{MetadataImage, TopicImage};
 
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::{Error, join_errors};
 use crate::mirrors::settings;
-use crate::mirrors::source::{self, CallError, SOURCE_TIMEOUT, TopicSettings, loops};
+use crate::mirrors::settings::drained::DrainedSettings;
+use crate::mirrors::source::loops::{self, SourceMirrors};
+use crate::mirrors::source::{self, TopicSettings};
 use crate::mirrors::sync::{acls, failures, quotas};
 
 /// A quota's entity and key, and its value.
@@ -39,6 +44,8 @@ struct DrainedTopics<'a> {
     all: Vec<&'a TopicImage>,
     /// Those that have been writable here.
     returning: Vec<&'a TopicImage>,
+    /// Empty unless a topic returns or lacks a policy.
+    mirrors: SourceMirrors,
 }
 
 /// # Errors
@@ -46,6 +53,7 @@ struct DrainedTopics<'a> {
 pub(super) async fn find(
     context: &MirrorContext,
     is_selected: &(dyn Fn(&str) -> bool + Sync),
+    read: &DrainedSettings,
 ) -> Result<Vec<WaitingDeletion>, Error> {
     let image = context.host.image();
     let image = &*image;
@@ -58,19 +66,26 @@ pub(super) async fn find(
     if all.is_empty() {
         return Ok(Vec::new());
     }
-    let returning = all.iter().copied().filter(|topic| topic.was_writable()).collect();
+    let returning: Vec<_> = all.iter().copied().filter(|topic| topic.was_writable()).collect();
+    let awaits_policy = read.found.keys().any(|name| lacks_policy(image, name));
+    let mirrors = if awaits_policy || !returning.is_empty() {
+        Box::pin(loops::source_mirrors(&context.host, &context.client)).await?
+    } else {
+        SourceMirrors::default()
+    };
     let config = image.mirror_config(mirror)?;
-    let drained = DrainedTopics { context, image, config, all, returning };
+    let drained = DrainedTopics { context, image, config, all, returning, mirrors };
 
-    let has_acls = context.host.config.authorizer.is_some() && !image.acl_rules(mirror).is_empty();
-    let mut found = Vec::new();
+    let mut found = vec![drained.deleted_topics(is_selected)?];
+    found.extend(drained.hidden_mirrors()?);
     if !source::excludes_all_settings(image, mirror) {
-        found.extend(drained.conclude(Subject::Settings, Box::pin(drained.settings()).await)?);
+        found.extend(drained.conclude(Subject::Settings, Box::pin(drained.settings(read)).await)?);
     }
-    if has_acls {
+    let has_acls = !image.acl_rules(mirror).is_empty() || !drained.forward_acl_rules().is_empty();
+    if has_acls && context.host.config.authorizer.is_some() {
         found.extend(Box::pin(drained.access()).await?);
     }
-    if !image.quota_patterns(mirror).is_empty() {
+    if !drained.quota_patterns().is_empty() {
         found.extend(drained.conclude(Subject::Quotas, Box::pin(drained.quotas()).await)?);
     }
     found.retain(|found| *found != WaitingDeletion::default());
@@ -107,41 +122,64 @@ impl DrainedTopics<'_> {
         Some(WaitingDeletion { problems: vec![problem.encode()], ..WaitingDeletion::default() })
     }
 
-    /// The last sync compares the values, so this reads only what that may have left out.
-    async fn settings(&self) -> Result<Vec<WaitingDeletion>, Error> {
-        let DrainedTopics { context, image, .. } = *self;
-        let mut names = Vec::new();
-        for topic in &self.all {
-            let status = context.shared.syncs.topic(topic.id);
-            let was_read =
-                !status.has_stale_settings && matches!(status.uncopied_settings, Some(Ok(_)));
-            let may_differ = !was_read || topic.was_writable() || self.lacks_policy(&topic.name);
-            names.extend(may_differ.then(|| topic.name.clone()));
-        }
-        if names.is_empty() {
-            return Ok(Vec::new());
-        }
+    /// The source's mirrors from here, if a topic returns.
+    fn forward_mirrors(&self) -> &[DescribedMirror] {
+        if self.returning.is_empty() { &[] } else { &self.mirrors.from_here }
+    }
 
-        let client = context.client.clone();
-        let read =
-            source::mirrored_configs(client, image, context.mirror(), names, SOURCE_TIMEOUT);
-        let (found, refusals) = match read.await {
-            Ok(found) => {
-                let errors = found.values().filter_map(|theirs| theirs.as_ref().err());
-                let lasting =
-                    errors.filter(|error| !matches!(error, SourceError::Temporary { .. }));
-                let refusals = lasting.cloned().map(Error::from).collect();
-                (found, refusals)
-            }
-            Err(error @ CallError::Source(SourceError::SettingsNotDescribed)) => {
-                (TopicSettings::new(), vec![Error::from(error)])
-            }
-            Err(error) => return Err(error.into()),
-        };
+    fn forward_acl_rules(&self) -> Vec<&[String]> {
+        let rules = self.forward_mirrors().iter().map(|mirror| mirror.acl_rules.as_slice());
+        rules.filter(|rules| !rules.is_empty()).collect()
+    }
 
-        let mut remaining = Box::pin(self.empty_policies(&found)).await?;
-        if let Err(error) = join_errors(refusals) {
+    /// The quotas that are copied in either direction.
+    fn quota_patterns(&self) -> Vec<String> {
+        let mut patterns = self.image.quota_patterns(self.context.mirror());
+        for mirror in self.forward_mirrors() {
+            patterns.extend_from_slice(&mirror.quota_patterns);
+        }
+        patterns
+    }
+
+    /// Says that the source may hide its mirrors, unless that was waived to start these topics.
+    fn hidden_mirrors(&self) -> Result<Option<WaitingDeletion>, Error> {
+        let waived = PatternSet::new(&self.config.check_exclude)?;
+        if !self.mirrors.may_be_hidden || self.all.iter().all(|topic| waived.matches(&topic.name))
+        {
+            return Ok(None);
+        }
+        let cause = Problem::other("the mirror's user lacks Describe on the source's mirrors");
+        Ok(self.unknown(Subject::Topics, cause))
+    }
+
+    /// The topics that are still writable here, although the source has deleted its copies.
+    fn deleted_topics(
+        &self,
+        is_selected: &(dyn Fn(&str) -> bool + Sync),
+    ) -> Result<WaitingDeletion, Error> {
+        let excluded = PatternSet::new(&self.config.topics_exclude)?;
+        let deleted = self.forward_mirrors().iter().flat_map(|mirror| &mirror.deleted_copies);
+        let remaining = deleted.filter(|name| {
+            let topic = self.image.topics.by_name(name.as_str());
+            is_selected(name)
+                && !excluded.matches(name)
+                && topic.is_some_and(|topic| !topic.is_running())
+        });
+        let topics = remaining.cloned().collect();
+        Ok(WaitingDeletion { topics, ..WaitingDeletion::default() })
+    }
+
+    /// The last sync copies the values, so these are only the differences that it leaves.
+    async fn settings(&self, read: &DrainedSettings) -> Result<Vec<WaitingDeletion>, Error> {
+        let mut remaining = Box::pin(self.empty_policies(&read.found)).await?;
+        if let Err(error) = join_errors(read.refusals.clone()) {
             remaining.extend(self.unknown(Subject::Settings, error.problem()));
+        }
+        if self.image.has_lost_data(self.context.mirror()) {
+            for setting in read.uncopied(self.context).await? {
+                let settings = List::complete([setting.item]);
+                remaining.push(of_topic(&setting.topic, &Problem::SettingsNotCopied { settings }));
+            }
         }
         Ok(remaining)
     }
@@ -151,17 +189,16 @@ impl DrainedTopics<'_> {
     async fn empty_policies(&self, found: &TopicSettings) -> Result<Vec<WaitingDeletion>, Error> {
         let DrainedTopics { context, image, .. } = *self;
         let mut names = settings::possible_placeholders(context, image, found).await;
-        names.extend(found.keys().filter(|name| self.lacks_policy(name)).cloned());
+        names.extend(found.keys().filter(|name| lacks_policy(image, name)).cloned());
         let excluded = PatternSet::new(&self.config.topic_properties_exclude)?;
         if names.is_empty() || excluded.matches(CLEANUP_POLICY) {
             return Ok(Vec::new());
         }
 
         // If this cluster was rebuilt, the source's mirror knows it by another id.
-        let described = loops::describe_all(&context.client).await;
-        let mirrors = described.map(|described| described.mirrors).unwrap_or_default();
+        let mirrors = self.mirrors.from_here.iter().chain(&self.mirrors.others);
         let mut wanted = BTreeMap::new();
-        for copy in mirrors.iter().flat_map(|mirror| &mirror.topics) {
+        for copy in mirrors.flat_map(|mirror| &mirror.topics) {
             for problem in copy.problems.iter().map(Problem::decode) {
                 if let Problem::PolicyUnsettled { policy } = problem {
                     wanted.insert(TopicName::from(copy.topic_name.as_str()), policy);
@@ -183,10 +220,6 @@ impl DrainedTopics<'_> {
             Some(of_topic(&name, &problem))
         });
         Ok(differences.collect())
-    }
-
-    fn lacks_policy(&self, topic: &TopicName) -> bool {
-        self.image.configs.topic_settings(topic).get(CLEANUP_POLICY).is_some_and(String::is_empty)
     }
 
     /// Whether the source has a topic from this cluster. That does not count for one that a
@@ -226,7 +259,10 @@ impl DrainedTopics<'_> {
         let mirror = context.mirror();
         let response = acls::describe(context).await?;
         let rules = AclRules::parse(&image.acl_rules(mirror))?;
-        let selected = acls::select(response, &rules)?.selected;
+        if !image.acl_rules(mirror).is_empty() {
+            // This fails if the mirror selects more than it can copy.
+            acls::select(response.clone(), &rules)?;
+        }
         if failures::has_too_many_acls(context) {
             return Err(Problem::TooManyAcls.into());
         }
@@ -234,7 +270,6 @@ impl DrainedTopics<'_> {
             return Ok(Vec::new());
         }
 
-        let theirs: Vec<Acl> = selected.iter().filter_map(|acl| Acl::try_from(acl).ok()).collect();
         let mirrors: Vec<_> = image.mirror_names().collect();
         let copies: BTreeSet<&Acl> =
             mirrors.iter().flat_map(|mirror| image.acls.copied_by(mirror)).collect();
@@ -249,16 +284,36 @@ impl DrainedTopics<'_> {
             };
             (acl.as_name(), origin)
         });
-        let scope = AclScope {
-            rules: &rules,
-            topics: self.returning.iter().map(|topic| topic.name.as_str()).collect(),
-            was_source: self.was_source(),
-        };
-        let theirs = theirs.iter().map(Acl::as_name);
-        let found = likeness::acls::compare(Direction::ToDestination, scope, theirs, ours);
-        let counted = found.iter().filter(|found| found.counts());
-        let acls = counted.map(|found| found.name.to_string()).collect();
-        Ok(vec![WaitingDeletion { acls, ..WaitingDeletion::default() }])
+        let ours: Vec<_> = ours.collect();
+        let theirs = acl_names(&response);
+        let forward: Result<Vec<_>, _> =
+            self.forward_acl_rules().into_iter().map(AclRules::parse).collect();
+        let forward = forward?;
+
+        let mut only_here = BTreeSet::new();
+        let mut only_there = BTreeSet::new();
+        let topics: Vec<_> = self.returning.iter().map(|topic| topic.name.as_str()).collect();
+        for rules in forward.iter().chain([&rules]) {
+            let scope = AclScope { rules, topics: topics.clone(), was_source: self.was_source() };
+            let theirs = theirs.iter().copied();
+            let ours = ours.iter().copied();
+            let found = likeness::acls::compare(Direction::ToDestination, scope, theirs, ours);
+            only_here.extend(found.iter().filter(|found| found.counts()).map(|found| found.name));
+        }
+        for forward in &forward {
+            // Seen from the other side, what the source's operators and tools need is its own.
+            let scope = AclScope { rules: forward, topics: topics.clone(), was_source: false };
+            let ours = ours.iter().map(|(acl, _)| *acl);
+            let theirs = theirs.iter().map(|acl| (*acl, Origin::Unknown));
+            let found = likeness::acls::compare(Direction::ToDestination, scope, ours, theirs);
+            let counted = found.iter().filter(|found| found.counts()).map(|found| found.name);
+            only_there.extend(counted.filter(|acl| !rules.select(*acl)));
+        }
+        Ok(vec![WaitingDeletion {
+            acls: only_here.iter().map(ToString::to_string).collect(),
+            missing_acls: only_there.iter().map(ToString::to_string).collect(),
+            ..WaitingDeletion::default()
+        }])
     }
 
     async fn quotas(&self) -> Result<Vec<WaitingDeletion>, Error> {
@@ -283,11 +338,17 @@ impl DrainedTopics<'_> {
         let mirrors = self.image.mirror_names();
         let copies: Quotas =
             mirrors.flat_map(|mirror| self.local_quotas(Some(mirror.to_string()))).collect();
-        let included = PatternSet::new(&self.image.quota_patterns(mirror))?;
+        let copied = PatternSet::new(&self.image.quota_patterns(mirror))?;
+        let included = PatternSet::new(&self.quota_patterns())?;
         let theirs = describe_quotas(&theirs, &Quotas::new());
         let ours = describe_quotas(&ours, &copies);
         let found = likeness::compare(Direction::ToDestination, &included, &theirs, &ours);
-        let counted = found.iter().filter(|found| found.counts());
+        let counted = found.iter().filter(|found| {
+            let is_missing =
+                found.exemption == Some(Exemption::Pending) && found.at_destination.is_none();
+            let entity = found.name.entity.values().map(Option::as_deref);
+            found.counts() || (is_missing && !likeness::selects_quota(&copied, entity))
+        });
         let quotas = counted.map(|found| found.name.to_string()).collect();
         Ok(vec![WaitingDeletion { quotas, ..WaitingDeletion::default() }])
     }
@@ -306,7 +367,28 @@ impl DrainedTopics<'_> {
     }
 }
 
-fn of_topic(topic: &TopicName, problem: &Problem) -> WaitingDeletion {
+/// Includes the ACLs on mirrors, which show who the source's operators are.
+fn acl_names(response: &DescribeAclsResponse) -> Vec<AclName<'_>> {
+    let mut names = Vec::new();
+    for resource in &response.resources {
+        names.extend(resource.acls.iter().map(|acl| AclName {
+            resource_type: resource.resource_type,
+            name: &resource.resource_name,
+            pattern_type: resource.pattern_type,
+            principal: &acl.principal,
+            host: &acl.host,
+            operation: acl.operation,
+            permission: acl.permission_type,
+        }));
+    }
+    names
+}
+
+pub(super) fn lacks_policy(image: &MetadataImage, topic: &TopicName) -> bool {
+    image.configs.topic_settings(topic).get(CLEANUP_POLICY).is_some_and(String::is_empty)
+}
+
+pub(super) fn of_topic(topic: &TopicName, problem: &Problem) -> WaitingDeletion {
     let problems = vec![problem.encode()];
     WaitingDeletion { topic_name: topic.to_string(), problems, ..WaitingDeletion::default() }
 }

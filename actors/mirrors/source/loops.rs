@@ -11,7 +11,9 @@ use mirror::MirroringState;
 use mirror::problem::Problem;
 use net::Client;
 use protocol::error_code::MirrorErrorCode;
-use protocol::messages::describe_mirror_details_response::DescribedMirrorTopic;
+use protocol::messages::describe_mirror_details_response::{
+    DescribedMirror, DescribedMirrorTopic,
+};
 use protocol::messages::list_mirrors_response::ListedMirror;
 use protocol::messages::{DescribeMirrorDetailsResponse, ListMirrorsRequest};
 use raft::ExplicitSettings;
@@ -155,13 +157,41 @@ pub async fn copies_from_here(
     Ok(mirrors.into_iter().flat_map(|mirror| mirror.topics).collect())
 }
 
+/// The mirrors of another cluster.
+#[derive(Default)]
+pub struct SourceMirrors {
+    /// Those whose source is this cluster.
+    pub from_here: Vec<DescribedMirror>,
+    pub others: Vec<DescribedMirror>,
+    /// Whether ACLs may hide a mirror that copies from here.
+    pub may_be_hidden: bool,
+}
+
+/// Describes the mirrors of the cluster of `client`. One that knows no mirroring has none.
+///
+/// # Errors
+/// That cluster does not respond, or refuses to describe its mirrors.
+pub async fn source_mirrors(host: &Host, client: &Client) -> Result<SourceMirrors, Error> {
+    let Some(mut listed) = list_mirrors(client).await? else {
+        return Ok(SourceMirrors::default());
+    };
+    let all = if listed.is_empty() { Vec::new() } else { describe_all(client).await?.mirrors };
+    let image = host.image();
+    listed.retain(|listed| image.cluster.id() == Some(&listed.source_cluster_id));
+    let may_be_hidden = listed.is_empty() && are_mirrors_hidden(client).await?;
+    let (from_here, others) = all
+        .into_iter()
+        .partition(|mirror| listed.iter().any(|listed| listed.mirror_name == mirror.mirror_name));
+    Ok(SourceMirrors { from_here, others, may_be_hidden })
+}
+
 /// Whether a topic has a partition that is not STOPPED.
 pub fn is_active(topic: &DescribedMirrorTopic) -> bool {
     topic.partitions.iter().any(|partition| partition.state != MirroringState::Stopped.name())
 }
 
 /// Describes all mirrors of the other cluster.
-pub async fn describe_all(client: &Client) -> Result<DescribeMirrorDetailsResponse, Error> {
+async fn describe_all(client: &Client) -> Result<DescribeMirrorDetailsResponse, Error> {
     let described = client.describe_mirrors(Vec::new(), CALL_TIMEOUT).await;
     let described: DescribeMirrorDetailsResponse = expect(described)?;
     refusal("DescribeMirrors", described.error_code, None).map_or(Ok(described), Err)

@@ -2,37 +2,32 @@
 //! drain then repeats the sync. Waiting would not help with what the source refuses for good, so
 //! the drain asks its operator about that.
 
-use config::MirrorConfig;
-use mirror::SourceError;
-use mirror::deletion::CLEANUP_POLICY;
-use mirror::likeness::{self, Direction};
-use mirror::patterns::PatternSet;
 use mirror::problem::Problem;
 use mirror::sync_step::SyncStep;
 use protocol::api::ApiKey;
 
 use crate::mirrors::context::MirrorContext;
-use crate::mirrors::error::Error;
-use crate::mirrors::settings;
-use crate::mirrors::source::{self, CallError, SOURCE_TIMEOUT};
+use crate::mirrors::error::{Error, join_errors};
+use crate::mirrors::settings::SettingsSync;
+use crate::mirrors::settings::drained::DrainedSettings;
+use crate::mirrors::source::SOURCE_TIMEOUT;
 use crate::mirrors::sync_status::OffsetSyncReason;
 
-/// Why the stop must wait. `settings_error` is that of the copy of the topics' settings.
+/// Why the stop must wait, given the last sync of the topics' settings.
 pub(super) async fn holdup(
     context: &MirrorContext,
-    config: &MirrorConfig,
     purpose: &OffsetSyncReason,
-    settings_error: Option<Error>,
+    settings: SettingsSync,
 ) -> Option<Problem> {
-    // After a loss, no sync changes anything.
-    let has_lost_data = context.host.image().has_lost_data(context.mirror());
-    if has_lost_data || !matches!(purpose, OffsetSyncReason::Drain { .. }) {
+    if !matches!(purpose, OffsetSyncReason::Drain { .. }) {
         return None;
     }
-    if let Some(error) = settings_error
-        && !are_settings_alike(context, config, purpose).await.unwrap_or(false)
-    {
+    if let Err(error) = check_settings(context, purpose, settings).await {
         return Some(Problem::SettingsCopyFailed { cause: error.problem().into() });
+    }
+    // After a loss, no sync changes anything.
+    if context.host.image().has_lost_data(context.mirror()) {
+        return None;
     }
 
     let copies_acls = !context.host.image().acl_rules(context.mirror()).is_empty();
@@ -46,45 +41,28 @@ pub(super) async fn holdup(
     (!is_unsupported).then_some(problem)
 }
 
-/// Whether no setting of the drained topics differs, except those that wait for the deletion
-/// delay or cannot be copied. The operator has chosen for those.
-async fn are_settings_alike(
+/// Fails if a failed sync has left a setting of the drained topics uncopied. After a loss at the
+/// source, the operator has chosen to move with those, but no choice lets them delete more.
+async fn check_settings(
     context: &MirrorContext,
-    config: &MirrorConfig,
     purpose: &OffsetSyncReason,
-) -> Result<bool, Error> {
-    let excluded = PatternSet::new(&config.topic_properties_exclude)?;
-    let image = context.host.image();
-    let mirror = context.mirror();
-    let drained = image.followed_topics(mirror).filter(|topic| purpose.covers(&topic.name));
-    let names: Vec<_> = drained.map(|topic| topic.name.clone()).collect();
-    if names.is_empty() {
-        return Ok(true);
+    SettingsSync { read, result }: SettingsSync,
+) -> Result<(), Error> {
+    let Err(error) = result else { return Ok(()) };
+    let drained = DrainedSettings::new(read, |name| purpose.covers(name))?;
+    let uncopied = drained.uncopied(context).await?;
+    if !context.host.image().has_lost_data(context.mirror()) {
+        return if uncopied.is_empty() { Ok(()) } else { Err(error) };
     }
-    let client = context.client.clone();
-    let found = match source::mirrored_configs(client, &image, mirror, names, SOURCE_TIMEOUT).await
-    {
-        Err(CallError::Source(SourceError::SettingsNotDescribed)) => return Ok(true),
-        found => found?,
-    };
 
-    let placeholders = settings::possible_placeholders(context, &image, &found).await;
-    Ok(found.iter().all(|(name, theirs)| {
-        let theirs = match theirs {
-            Ok(theirs) => settings::describe(&theirs.effective, &theirs.explicit),
-            Err(error) => return !matches!(error, SourceError::Temporary { .. }),
-        };
-        let explicit = image.configs.topic_settings(name);
-        let effective = settings::effective(explicit, context.host.settings().broker());
-        let ours = settings::describe(&effective, explicit);
-        let status = image.topics.id_of(name).map(|id| context.shared.syncs.topic(id));
-        let delayed = status.unwrap_or_default().delayed_settings;
-        let differences = likeness::compare(Direction::ToDestination, &excluded, &theirs, &ours);
-        let is_held = |key: &str| {
-            delayed.contains(key) || (key == CLEANUP_POLICY && placeholders.contains(name))
-        };
-        differences.iter().all(|found| !found.counts() || is_held(found.name.0))
-    }))
+    let harmful = uncopied.into_iter().filter(|setting| setting.deletes_more).map(|setting| {
+        let message = format!(
+            "{}, which keeps more; add it to mirror.topic.properties.exclude, and change it",
+            setting.item
+        );
+        Error::from(Problem::ItemRefused { item: setting.topic.to_string(), message })
+    });
+    join_errors(harmful.collect())
 }
 
 /// The error of a step's last run, if the next run may succeed.

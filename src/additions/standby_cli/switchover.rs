@@ -54,8 +54,9 @@ pub struct Arguments {
     /// Move even though the standby is NOT READY
     #[arg(long)]
     force: bool,
-    /// apply or keep: whether Kafka's deletions of groups, and its delayed settings, take effect
-    /// [default: refuse if there are any, or if Kafka has deleted topics]
+    /// apply or keep: whether Kafka's deletions of groups, and its delayed settings, take effect.
+    /// Only keep and apply,keep accept differences that no switchover can end [default: refuse if
+    /// the clusters differ]
     #[arg(long, value_name = "CHOICE")]
     deletions: Option<Deletions>,
     #[command(flatten)]

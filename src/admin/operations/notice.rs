@@ -95,6 +95,8 @@ codes! {
         DeletedRecordsRemain { partitions: PartitionsByTopic } = "deleted-records-remain",
         DeletedTopicsLeftOut { topics: Vec<String> } = "deleted-topics-left-out",
         DifferencesRemain { deletions: List<Notice> } = "differences-remain",
+        TopicsRemain { topics: List<String> } = "topics-remain",
+        AclsNotBroughtBack { acls: List<String> } = "acls-not-brought-back",
         AclsRemain { acls: List<String> } = "acls-remain",
         QuotasRemain { quotas: List<String> } = "quotas-remain",
         LikenessUnknown { causes: List<Problem> } = "likeness-unknown",

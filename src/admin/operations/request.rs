@@ -72,6 +72,8 @@ pub enum Deletions {
     Apply,
     /// The destination keeps what it has, as in a failover.
     Keep,
+    /// The drain applies what it can, and the destination keeps the other differences.
+    ApplyAndKeep,
 }
 
 impl FromStr for Deletions {
@@ -81,7 +83,8 @@ impl FromStr for Deletions {
         match text {
             "apply" => Ok(Deletions::Apply),
             "keep" => Ok(Deletions::Keep),
-            _ => Err("use apply or keep"),
+            "apply,keep" | "keep,apply" => Ok(Deletions::ApplyAndKeep),
+            _ => Err("use apply, keep or apply,keep"),
         }
     }
 }

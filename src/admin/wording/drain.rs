@@ -41,6 +41,8 @@ pub fn deletions(deletions: &[WaitingDeletion]) -> List<Notice> {
 }
 
 fn remaining(deletion: &WaitingDeletion) -> Vec<Notice> {
+    let topics = List::complete(deletion.topics.clone()).non_empty();
+    let missing = List::complete(deletion.missing_acls.clone()).non_empty();
     let acls = List::complete(deletion.acls.clone()).non_empty();
     let quotas = List::complete(deletion.quotas.clone()).non_empty();
     let problems = List::complete(deletion.problems.iter().map(Problem::decode)).non_empty();
@@ -53,7 +55,9 @@ fn remaining(deletion: &WaitingDeletion) -> Vec<Notice> {
     });
     let acls = acls.map(|acls| Notice::AclsRemain { acls });
     let quotas = quotas.map(|quotas| Notice::QuotasRemain { quotas });
-    acls.into_iter().chain(quotas).chain(problems).collect()
+    let topics = topics.map(|topics| Notice::TopicsRemain { topics });
+    let missing = missing.map(|acls| Notice::AclsNotBroughtBack { acls });
+    [topics, acls, missing, quotas, problems].into_iter().flatten().collect()
 }
 
 /// Completes "Waiting for".

@@ -72,7 +72,8 @@ async fn drain(runner: &mut Runner<'_>, cluster: Cluster, line: &str) -> bool {
         outcome = runner.take(&answered, false).await;
     }
     if matches!(&outcome, Outcome::Ran(result) if result.asks_to_keep()) {
-        outcome = runner.take(&command(cluster, &format!("{line} --deletions keep")), false).await;
+        let answered = command(cluster, &format!("{line} --deletions apply,keep"));
+        outcome = runner.take(&answered, false).await;
     }
     succeeded(&outcome)
 }

@@ -57,6 +57,11 @@ impl CommandLine {
         self.does(&["switchover"]) || (stops_topics && self.has("--drain"))
     }
 
+    /// Whether it lets a drain pass the differences that no drain can end.
+    pub fn accepts_differences(&self) -> bool {
+        matches!(self.value("--deletions"), Some("keep" | "apply,keep"))
+    }
+
     /// Whether it gives up records that only its cluster has.
     pub fn discards(&self) -> bool {
         self.does(&["drop"]) || (self.does(&["--start"]) && self.has("--discard-local-records"))

@@ -164,5 +164,6 @@ names! {
         OffsetFetch = "OffsetFetch",
         DescribeConfigs = "DescribeConfigs",
         DescribeAcls = "DescribeAcls",
+        DescribeMirrorDetails = "DescribeMirrorDetails",
     }
 }

@@ -1,7 +1,7 @@
 //! What a drain does about the source's deletions that the destination has not taken over. The
 //! stop itself applies those of records. The others cannot be undone, so the operator chooses.
 //! The copy of a deleted topic may be the last one, and no drain deletes it. Neither does
-//! it delete an ACL or a quota that an operator has set.
+//! it delete a writable topic, or an ACL or a quota that an operator has set.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +35,8 @@ pub async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Vec<Wai
 
 /// Whether no drain can end this difference, so that the operator can only choose to keep it.
 pub fn remains(deletion: &WaitingDeletion) -> bool {
-    !(deletion.acls.is_empty() && deletion.quotas.is_empty() && deletion.problems.is_empty())
+    let lists = [&deletion.topics, &deletion.acls, &deletion.missing_acls, &deletion.quotas];
+    lists.iter().any(|list| !list.is_empty()) || !deletion.problems.is_empty()
 }
 
 /// Whether a drain with this choice refuses what was found.
@@ -43,7 +44,7 @@ pub fn is_refused(found: &[WaitingDeletion], choice: Option<Deletions>) -> bool 
     match choice {
         None => !found.is_empty(),
         Some(Deletions::Apply) => found.iter().any(remains),
-        Some(Deletions::Keep) => false,
+        Some(Deletions::Keep | Deletions::ApplyAndKeep) => false,
     }
 }
 
@@ -87,6 +88,7 @@ impl DeletionCheck {
             return Some(OperationError::DeletionsWait(found));
         }
 
+        found.retain(|deletion| !remains(deletion));
         found.retain(|deletion| !deletion.settings.is_empty() || !deletion.groups.is_empty());
         let Some(first) = &self.first else {
             self.first = Some(found);
@@ -205,6 +207,21 @@ mod tests {
         assert!(is_refused(&deletions, None) && !is_refused(&deletions, Some(Deletions::Keep)));
         let mut status = SourceStatus { deletions, ..SourceStatus::default() };
         assert!(DeletionCheck::new(Some(Deletions::Apply)).on_status(&mut status).is_some());
+    }
+
+    #[test]
+    fn choice_to_apply_and_keep_applies_only_what_a_drain_can_change() {
+        let mut status = with_groups(&["old"]);
+        status.deletions.push(WaitingDeletion {
+            settings: vec!["retention.ms=1".to_owned()],
+            problems: vec![Problem::SyncSuspended.encode()],
+            ..WaitingDeletion::default()
+        });
+        let mut check = DeletionCheck::new(Some(Deletions::ApplyAndKeep));
+
+        assert!(check.on_status(&mut status).is_none());
+        assert_eq!(check.request(true).applied_groups, ["old"]);
+        assert!(check.request(true).applied_settings.is_empty());
     }
 
     #[test]

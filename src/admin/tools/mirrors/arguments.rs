@@ -164,7 +164,8 @@ pub struct Arguments {
     #[arg(hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) timeout: Option<Duration>,
     /// With --drain: apply or keep. Says whether the source's deletions of groups, and its delayed
-    /// settings, take effect [default: fail if there are any, or if it has deleted topics]
+    /// settings, take effect. Only keep and apply,keep accept differences that no drain can end
+    /// [default: fail if the clusters differ]
     #[arg(long, hide_short_help = true, help_heading = ADDITIONS, value_name = "CHOICE")]
     pub(super) deletions: Option<Deletions>,
     /// With --verify: count a copy that lags or is PARTIAL as different

@@ -109,6 +109,8 @@ pub fn of_notice(notice: &Notice) -> Importance {
         | Notice::DeletedRecordsRemain { .. }
         | Notice::DeletedTopicsLeftOut { .. }
         | Notice::DifferencesRemain { .. }
+        | Notice::TopicsRemain { .. }
+        | Notice::AclsNotBroughtBack { .. }
         | Notice::AclsRemain { .. }
         | Notice::QuotasRemain { .. }
         | Notice::LikenessUnknown { .. }

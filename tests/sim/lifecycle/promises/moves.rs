@@ -373,17 +373,23 @@ impl Move<'_> {
         let checks_acls = [self.from, self.to].iter().all(|one| ledger.setup.has_authorizer(*one));
         // A drain asks before it moves without having copied the ACLs.
         let is_uncopied = !ledger.faults.can_copy(mirror) || ledger.has_lossy_source(mirror);
-        let is_kept =
-            self.keeps_kafka(ChangeSubject::Acls) || (self.keeps_deletions() && is_uncopied);
-        if !checks_acls || !self.before.copies_acls(mirror) || is_kept {
+        let accepts = self.command.accepts_differences();
+        let is_kept = self.keeps_kafka(ChangeSubject::Acls) || (accepts && is_uncopied);
+        let topic = self.partition.topic();
+        let returns = self.earlier.were_writable.contains(&(self.to, topic));
+        // A drain back also compares what the mirror in the other direction has copied.
+        let was_copied = returns
+            && self.from.source() == self.to
+            && self.before.copies_acls(self.from)
+            && !ledger.damaged.contains(&self.to);
+        let is_compared = self.before.copies_acls(mirror) || (was_copied && !accepts);
+        if !checks_acls || !is_compared || is_kept {
             return None;
         }
 
         // ACLs that an operator has set at a drain's end are that cluster's own. If the topic
         // returns there, that needs the operator's choice.
-        let topic = self.partition.topic();
-        let returns = self.earlier.were_writable.contains(&(self.to, topic));
-        let may_be_own = !self.is_failback() && (!returns || self.keeps_deletions());
+        let may_be_own = !self.is_failback() && (!returns || accepts);
         let is_own = |user: User| {
             let changed = &self.earlier.changed_acls;
             [user, User::Everybody].iter().any(|user| changed.contains(&(self.to, *user, topic)))
