@@ -236,18 +236,24 @@ async fn report(
         }
         MirrorRole::Ordinary { .. } => None,
     };
+    let log_start = || partition.shared().view().map_or(-1, |view| view.log_start().0);
+    let earlier_start = log_start();
     let report = current_report(&partition, &broker.host.image()).await?;
 
     let image = broker.host.image();
     let lag = lag_of(&image, mirror.as_ref(), id, &role, &report, report.log_end);
-    let MirrorReport { state, row, high_watermark, failure, delayed_deletion, .. } = report;
+    let MirrorReport { state, row, high_watermark, failure, mut delayed_deletion, .. } = report;
+    // Tools add the waiting records to the log start, and must not get past the source's.
+    let log_start_offset = log_start();
+    let just_deleted = (log_start_offset - earlier_start).max(0);
+    delayed_deletion.records = (delayed_deletion.records - just_deleted).max(0);
     let of_leader = DescribedMirrorPartition {
         backfill_phase: report.standby.backfill_phase.map_or(0, |phase| phase.code()),
         forwarding: report.standby.forwarding,
         high_watermark: high_watermark.0,
         delayed_deletion,
         gaps: partition.shared().view().map(|log| own_log::gaps(&log)).unwrap_or_default(),
-        log_start_offset: partition.shared().view().map_or(-1, |view| view.log_start().0),
+        log_start_offset,
         kept_tombstone_bytes: partition
             .shared()
             .view()

@@ -58,7 +58,7 @@ pub enum Note {
     /// A drain would need a choice about these.
     DrainWouldAsk(Vec<WaitingDeletion>),
     DeletionsApplied(Vec<WaitingDeletion>),
-    /// A drain has not stopped these topics, which the source has deleted.
+    /// A stop leaves out these topics, which the source has deleted.
     DeletedTopicsLeftOut(Vec<String>),
     /// A drain has deleted these records before their deletion delay was over.
     DelayedRecordsDeleted {

@@ -180,6 +180,8 @@ codes! {
         OffsetCopyTimeUnknown { topics: Vec<String> } = "offset-copy-time-unknown",
         RecordsExpire { topic: String, records: i64, minimum: bool } = "records-expire",
         RecordsWouldExpire { topic: String, records: i64, minimum: bool } = "records-would-expire",
+        DeletedRecordsKept { starts: List<Notice> } = "deleted-records-kept",
+        SourceLogStart { topic: String, partition: i32, offset: i64 } = "source-log-start",
         /// `early`: the topic's first copy was not complete.
         RecordsLost { topic: String, records: i64, minimum: bool, early: bool } = "records-lost",
         StoppedEarly { topic: String } = "stopped-early",
@@ -257,6 +259,7 @@ impl Notice {
                 | Notice::RemovalsUnknown { .. }
                 | Notice::RecordsExpire { .. }
                 | Notice::RecordsWouldExpire { .. }
+                | Notice::DeletedRecordsKept { .. }
                 | Notice::RecordsLost { .. }
                 | Notice::StoppedEarly { .. }
                 | Notice::StoppedEmpty { .. }

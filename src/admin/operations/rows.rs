@@ -125,6 +125,15 @@ pub struct DestinationLog {
     pub gaps: Option<Gaps>,
 }
 
+impl DestinationLog {
+    /// The offset below which the source has deleted the records, if this log still has some.
+    pub fn deleted_below(&self) -> Option<i64> {
+        // The source had deleted the records of a gap too, but they are not counted.
+        let gaps = self.gaps.as_ref().map_or(0, |gaps| gaps.offsets);
+        Some(self.start_offset? + self.delayed_deletion.as_ref()?.records + gaps)
+    }
+}
+
 /// What the last stop of a partition recorded.
 #[derive(Clone, Debug, Default)]
 pub struct LastStop {

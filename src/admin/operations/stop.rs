@@ -13,7 +13,7 @@ pub mod report;
 pub mod source;
 pub mod standby;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use client::{Error, Result};
@@ -99,13 +99,13 @@ async fn stop(
     // After a drain the source has just been watched, and the clients are waiting.
     let window = if is_drained { Duration::ZERO } else { WRITE_WINDOW };
     let included = discovery::included(admin, request.mirror).await;
-    let before = source::rows_or_empty(admin, request.mirror).await;
+    let mut before = source::rows_or_empty(admin, request.mirror).await;
     let outcomes =
         admin.send_stop(StopMirroringRequest { is_drained, ..stop_request(request) }).await?;
     let names = succeeded(&outcomes);
     let mut outcome = discovery::outcome(request, &outcomes, included);
     outcome.notes.extend(drain_notes.unwrap_or_default());
-    outcome.notes.extend(deletions::left_out(request, &before).filter(|_| is_drained));
+    outcome.notes.extend(deletions::left_out(request, &take_others(&mut before, &outcomes)));
     if names.is_empty() {
         return Ok(Stopped { outcome, ..Stopped::default() });
     }
@@ -141,16 +141,12 @@ async fn stop(
     if was_drain_skipped && !is_alive {
         outcome.failures.push(OperationError::SourceUnavailable);
     }
-    if !grown.is_empty() {
-        if was_drain_skipped && !source::precede_a_drain(&grown, &description.rows) {
-            outcome.failures.push(OperationError::SourceAhead(grown));
-        } else {
-            outcome.notes.push(Note::SourceAhead(grown));
-        }
-    }
+    add_grown(&mut outcome, grown, &description.rows, was_drain_skipped);
     if is_drained {
         outcome.failures.extend(deletions::remaining_records(&before, &description.rows));
         outcome.notes.extend(deletions::removed_records(&before, &description.rows));
+    } else {
+        keep_delayed_deletions(&before, &mut description.rows);
     }
     gaps::add_groups(admin, &mut description.rows).await;
     keep_gap_reasons(&before, &mut description.rows);
@@ -165,6 +161,46 @@ async fn stop(
         report: Some(report),
         ..Stopped::default()
     })
+}
+
+/// Names the topics that have grown at the source since an earlier stop.
+fn add_grown(
+    outcome: &mut TopicsOutcome,
+    grown: Vec<String>,
+    rows: &[PartitionRow],
+    was_drain_skipped: bool,
+) {
+    if grown.is_empty() {
+        return;
+    }
+    if was_drain_skipped && !source::precede_a_drain(&grown, rows) {
+        outcome.failures.push(OperationError::SourceAhead(grown));
+    } else {
+        outcome.notes.push(Note::SourceAhead(grown));
+    }
+}
+
+/// Removes and returns the partitions of the topics that a stop has passed over.
+fn take_others(rows: &mut Vec<PartitionRow>, outcomes: &[TopicOutcome]) -> Vec<PartitionRow> {
+    let topics: BTreeSet<_> = outcomes.iter().map(|outcome| &outcome.topic).collect();
+    rows.extract_if(.., |row| !topics.contains(&row.topic)).collect()
+}
+
+/// A stop cancels the deletions that wait, so only the rows from before it show their records.
+fn keep_delayed_deletions(before: &[PartitionRow], rows: &mut [PartitionRow]) {
+    let logs: BTreeMap<_, _> =
+        before.iter().map(|row| ((row.topic.clone(), row.partition), &row.destination)).collect();
+    for row in rows {
+        let Some(earlier) = logs.get(&(row.topic.clone(), row.partition)) else { continue };
+        let log = &mut row.destination;
+        let Some((from, to)) = earlier.start_offset.zip(log.start_offset) else { continue };
+
+        log.delayed_deletion.clone_from(&earlier.delayed_deletion);
+        log.delayed_deletion.take_if(|delayed| {
+            delayed.records -= to - from;
+            delayed.records <= 0
+        });
+    }
 }
 
 /// A gap at the start of a log shows only in its partition's reason, which a stop clears.
@@ -218,6 +254,8 @@ pub async fn preview_losses(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> 
     );
     let removals = Removals::count(admin, request.mirror, &running, &running).await;
     let mut description = admin.describe_all(Some(request.mirror)).await?;
+    let others = take_others(&mut description.rows, &outcomes);
+    outcome.notes.extend(deletions::left_out(request, &others));
     description.rows.retain(|row| running.contains(row.topic.as_str()));
     let is_alive = source.status.heard_ms >= 0;
     let port_notes = stop_notes(admin, request, &description, Mode::Preview, is_alive).await;

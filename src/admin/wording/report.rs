@@ -179,6 +179,19 @@ fn expiry_warnings(report: &StopSummary) -> impl Iterator<Item = Notice> {
     })
 }
 
+/// The records that wait for their deletion at the stop, unless retention deletes them anyway. The
+/// list is complete, because nothing knows these offsets after the stop.
+fn kept_records(report: &StopSummary) -> Option<Notice> {
+    let starts = report.description.rows.iter().filter_map(|row| {
+        let log = &row.destination;
+        let is_kept =
+            log.delayed_deletion.as_ref()?.records > report.removals.expired(row).minimum();
+        let offset = log.deleted_below().filter(|_| is_kept)?;
+        Some(Notice::SourceLogStart { topic: row.topic.clone(), partition: row.partition, offset })
+    });
+    Some(Notice::DeletedRecordsKept { starts: List::complete(starts).non_empty()? })
+}
+
 /// A warning for each stopped topic that is known to lack records.
 pub fn loss_warnings(report: &StopSummary) -> Vec<Notice> {
     let warnings = report.topics().filter_map(|(topic, lost, losses)| {
@@ -209,6 +222,7 @@ pub fn warnings(report: &StopSummary) -> Vec<Notice> {
     }
     warnings.extend(min_isr::warning(&report.source.status.partitions));
     warnings.extend(expiry_warnings(report).chain(removal_warnings(&report.removals)));
+    warnings.extend(kept_records(report));
     if let Some(topics) = List::complete(owned(&report.unmirrored())).non_empty() {
         warnings.push(Notice::MatchingTopicsUnmirrored { topics });
     }

@@ -9,7 +9,7 @@ import harness
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 from harness.clusters import servers
-from harness.clusters.topics import create_topic, produce, write_small_batches
+from harness.clusters.topics import create_topic, delete_records, produce, write_small_batches
 from harness.commands.configs_tool import must
 from harness.mirroring import commits
 from harness.mirroring.mirrors import copied
@@ -102,6 +102,30 @@ def test_reader_that_follows_the_advice_skips_no_new_record(source, destination,
 
     assert advised_offsets(cli.notes("--describe", *selection), topic) == advice
     assert {row["partition"]: row["rewindOffset"] for row in cli.describe(topic)} == advice
+
+
+def test_stop_names_deleted_records_that_return_and_topics_that_stay_read_only():
+    overrides = {"mirror.metadata.refresh.interval.ms": 500}
+    with (harness.Heliograph(nodes=1) as source,
+          harness.Heliograph(nodes=1, overrides=overrides) as destination):
+        for topic in ("orders", "dead"):
+            produce(source, create_topic(source, topic, 1), 10)
+        cli, everything = destination.mirrors(), ("--mirror", "m", "--topics", ".*")
+        cli.create("m", source.bootstrap, **{"mirror.deletion.delay.ms": 86_400_000})
+        cli.must("--start", *everything, "--wait")
+        delete_records(source, "orders", 4)
+        admin = harness.admin(source.bootstrap)
+        admin.delete_topics(["dead"])["dead"].result(30)
+
+        def names_both(*options):
+            text = text_of(cli.succeed("--stop", *everything, *options))
+            assert "orders-0 below offset 4." in text and "has deleted them: dead." in text, text
+            return text
+        harness.eventually(lambda: names_both("--dry-run"), 30, "both deletions", interval=0.5)
+        source.kill()
+        names_both("--dry-run")
+        names_both("--wait")
+        assert "read-only" not in cli.notes("--stop", "--mirror", "m", "--topics", "dead")
 
 
 def test_drained_stop_gives_no_advice_then_or_later():

@@ -151,6 +151,8 @@ pub fn of_notice(notice: &Notice) -> Importance {
         | Notice::KnownLoss { .. }
         | Notice::RecordsExpire { .. }
         | Notice::RecordsWouldExpire { .. }
+        | Notice::DeletedRecordsKept { .. }
+        | Notice::SourceLogStart { .. }
         | Notice::StoppedEarly { .. }
         | Notice::StoppedEmpty { .. }
         | Notice::MatchingTopicsUnmirrored { .. }

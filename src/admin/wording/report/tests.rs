@@ -234,6 +234,20 @@ fn expired_records_and_torn_transactions_are_warnings() {
 }
 
 #[test]
+fn records_that_the_source_has_deleted_are_named_unless_retention_deletes_them() {
+    let text = |records_expired| {
+        let row = row("a", 0, 0).with(|row| {
+            row.destination.start_offset = Some(10);
+            row.destination.delayed_deletion.get_or_insert_default().records = 4;
+        });
+        let found = counted(PartitionRemoval { records_expired, ..Default::default() });
+        report_with(row, &StopObservation::default(), found).1
+    };
+    assert!(text(3).contains("a-0 below offset 14."), "{}", text(3));
+    assert!(!text(4).contains("below offset"), "{}", text(4));
+}
+
+#[test]
 fn growth_of_the_source_is_no_warning_while_writes_are_forwarded() {
     let growing = StopObservation { growing: ["a".to_owned()].into(), ..source(&[600]) };
     let mut row = row("a", 0, 0);
