@@ -19,7 +19,7 @@ use raft::MetadataImage;
 use serde::Serialize;
 use utoipa::ToSchema;
 use wording::importance::Verbosity;
-use wording::line::{lay_out, printed};
+use wording::line::lay_out;
 
 use crate::paragraph::{Paragraph, paragraphs};
 use crate::query::{Named, Parameters};
@@ -176,13 +176,15 @@ impl From<&StopSummary> for LossReport {
         let missing: Count = topics.iter().map(|(_, missing, _)| *missing).sum();
         let details =
             [wording::report::details(report), wording::resume::groups(report, Verbosity::Normal)];
+        // The rewinds stay in one sentence, so that none of them is abridged.
+        let details = details.iter().flatten().map(|detail| detail.text(Clusters::MIRROR));
         LossReport {
             total: topics.len(),
             topics: listed.collect(),
             missing: missing.into(),
             source_heard_ms: oldest_contact_ms.flatten(),
             offsets_copied_ms: oldest_copy.and_then(OffsetsCopy::time_ms),
-            details: abridged(printed(&details.concat(), Clusters::MIRROR)),
+            details: abridged(details.collect()),
         }
     }
 }

@@ -56,19 +56,29 @@ pub struct Transcript {
     pub output: String,
     /// For standard error.
     pub messages: String,
+    /// For standard output, after the messages.
+    pub appendix: String,
     pub exit_code: ExitCode,
+}
+
+impl Transcript {
+    fn failure(output: String, messages: String) -> Transcript {
+        Transcript { output, messages, appendix: String::new(), exit_code: ExitCode::FAILURE }
+    }
 }
 
 /// Validates the arguments, runs the action, prints the result, and returns the exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
-    let Transcript { output, messages, exit_code } = match plan::plan(arguments) {
+    let Transcript { output, messages, appendix, exit_code } = match plan::plan(arguments) {
         Ok(plan) => conclude(cluster::block_on(connect_and_perform(arguments, &plan)), arguments),
         Err(refusal) => refuse(&refusal),
     };
 
     let mut stdout = std::io::stdout().lock();
-    let written = stdout.write_all(output.as_bytes()).and_then(|()| stdout.flush());
+    let mut print = |text: &str| stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
+    let written = print(&output);
     eprint!("{messages}");
+    let written = written.and_then(|()| print(&appendix));
     if written.is_err() && exit_code == ExitCode::SUCCESS { ExitCode::FAILURE } else { exit_code }
 }
 
@@ -93,7 +103,7 @@ fn refuse(refusal: &UsageError) -> Transcript {
     if refusal.with_help {
         messages.insert_str(0, &format!("{}\n\n", Arguments::subcommand().render_help()));
     }
-    Transcript { output: String::new(), messages, exit_code: ExitCode::FAILURE }
+    Transcript::failure(String::new(), messages)
 }
 
 fn conclude(result: Result<Printout>, arguments: &Arguments) -> Transcript {
@@ -109,7 +119,7 @@ fn conclude(result: Result<Printout>, arguments: &Arguments) -> Transcript {
             let printout =
                 Printout { failures: Messages::uncoded([message]), ..Printout::default() };
             let output = if is_json { printout.into_json().output } else { String::new() };
-            Transcript { output, messages, exit_code: ExitCode::FAILURE }
+            Transcript::failure(output, messages)
         }
     }
 }
@@ -125,7 +135,7 @@ fn transcribe(printout: Printout, verbosity: Verbosity) -> Transcript {
     } else {
         ExitCode::FAILURE
     };
-    Transcript { output: printout.output, messages, exit_code }
+    Transcript { output: printout.output, messages, appendix: printout.appendix, exit_code }
 }
 
 async fn connect_and_perform(arguments: &Arguments, plan: &MirrorsPlan) -> Result<Printout> {

@@ -2,8 +2,11 @@
 
 use std::fmt;
 
-use mirror::problem::{Clusters, escape};
+use mirror::problem::{Clusters, List, escape};
 use operations::notice::Notice;
+
+/// The most characters of an item with several rewinds, so that a terminal wraps none of them.
+const REWINDS_WIDTH_MAX: usize = 78;
 
 /// One paragraph. In a terminal, nothing in its text can begin another line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +37,10 @@ pub fn lay_out(notices: &[Notice], clusters: Clusters) -> Vec<Line> {
         {
             lines.push(Line::Plain(format!("{text} The drain was waiting for:")));
             lines.extend(activities.items.iter().map(|item| Line::Item(item.text(clusters))));
+        } else if let Notice::OffsetsReused { rewinds } = notice {
+            let heading = Notice::OffsetsReused { rewinds: List::complete([]) };
+            lines.push(Line::Plain(heading.text(clusters)));
+            lines.extend(rewind_items(&rewinds.items).into_iter().map(Line::Item));
         } else if *notice == Notice::StartNeedsConsent {
             lines.push(Line::Plain(format!("{text} Your choices are:")));
             lines.extend(crate::start::ways_out(clusters).map(Line::Plain));
@@ -42,6 +49,31 @@ pub fn lay_out(notices: &[Notice], clusters: Clusters) -> Vec<Line> {
         }
     }
     lines
+}
+
+/// An item for each topic, or several if it has many partitions.
+fn rewind_items(rewinds: &[Notice]) -> Vec<String> {
+    let by_topic = rewinds.chunk_by(|a, b| {
+        matches!(
+            (a, b),
+            (Notice::PartitionRewind { topic: a, .. }, Notice::PartitionRewind { topic: b, .. })
+                if a == b
+        )
+    });
+
+    let mut all = Vec::new();
+    for of_topic in by_topic {
+        let mut items: Vec<String> = Vec::new();
+        for rewind in of_topic.iter().map(Notice::to_string) {
+            let next = format!(", {rewind}");
+            match items.last_mut().filter(|item| item.len() + next.len() <= REWINDS_WIDTH_MAX) {
+                Some(item) => item.push_str(&next),
+                None => items.push(format!("rewind {rewind}")),
+            }
+        }
+        all.extend(items);
+    }
+    all
 }
 
 /// The notices as a terminal shows them.

@@ -31,7 +31,7 @@ pub fn overview(report: &StopSummary, clusters: Clusters) -> String {
     let lacking: Vec<_> = lacking.map(|(topic, ..)| topic).collect();
     let loss = if !lacking.is_empty() {
         let records = plural(report.losses.iter().map(Loss::records).sum::<Count>(), "record");
-        format!("It lacks {records} of {source}, in {}.", some_of(&lacking))
+        format!("It lacks {records} of {source}, in {}.{}", some_of(&lacking), uncounted(report))
     } else if report.may_reuse_offsets() {
         format!("It may lack the newest records of {source}.")
     } else if report.description.rows.iter().any(|row| row.destination.gaps.is_some()) {
@@ -54,6 +54,23 @@ pub fn overview(report: &StopSummary, clusters: Clusters) -> String {
     format!("{writable} {loss}")
 }
 
+/// A sentence on the topics whose loss may be higher than its count, or nothing.
+fn uncounted(report: &StopSummary) -> String {
+    let may_lack_more =
+        |loss: &Loss| !matches!(loss.uncopied, Count::Exact(_)) && loss.rewind_offset().is_some();
+    let topics = report.topics().filter(|(_, _, losses)| losses.iter().any(may_lack_more));
+    let topics: Vec<_> = topics.map(|(topic, ..)| topic).collect();
+    if topics.is_empty() {
+        return String::new();
+    }
+    format!(" It may also lack the newest records in {}.", some_of(&topics))
+}
+
+/// A lower bound of zero would read as if nothing were lost.
+fn shown(count: Count) -> Count {
+    if count == Count::AtLeast(0) { Count::Unknown } else { count }
+}
+
 /// A header, and a row per partition with the end of its copy.
 pub fn table(report: &StopSummary) -> Vec<[String; 5]> {
     let header = ["TOPIC", "PARTITION", "LAST-MIRRORED-OFFSET", "EPOCH", "RECORDS-LOST"];
@@ -72,14 +89,14 @@ fn loss_cells(loss: &Loss) -> [String; 5] {
         loss.partition.to_string(),
         last_offset,
         epoch.map_or_else(|| "-".to_owned(), |epoch| epoch.to_string()),
-        loss.records().to_string(),
+        shown(loss.records()).to_string(),
     ]
 }
 
 /// A sentence per topic for a dry run.
 pub fn forecast(report: &StopSummary) -> Vec<String> {
     let lines = report.topics().map(|(topic, records, _)| {
-        let records = match records {
+        let records = match shown(records) {
             Count::Unknown => "an unknown number of records".to_owned(),
             Count::Exact(_) | Count::AtLeast(_) => plural(records, "record"),
         };
@@ -103,6 +120,15 @@ pub fn details(report: &StopSummary) -> Vec<Notice> {
     }
     details.extend(syncs::offset_copies(&report.description.rows));
     details.extend(resume::rewinds(report));
+    details
+}
+
+/// The [`details`], except for the source's last response if the [`overview`] has all of that.
+pub fn details_after_overview(report: &StopSummary) -> Vec<Notice> {
+    let mut details = details(report);
+    if report.may_reuse_offsets() && !report.losses.iter().any(|loss| loss.is_fresh) {
+        details.retain(|detail| !matches!(detail, Notice::SourceLastHeard { .. }));
+    }
     details
 }
 
@@ -238,13 +264,14 @@ pub fn warnings(report: &StopSummary) -> Vec<Notice> {
     let failed = rows.iter().filter(|row| row.is(MirroringState::Failed));
     warnings.extend(problems::of_partitions(&failed.cloned().collect::<Vec<_>>()));
     warnings.extend(problems::of_topics(rows));
-    // Without the source every step fails, and one line says enough.
+    // Without the source every step fails, and the report says already that it is silent.
     let is_alive = report.source.status.heard_ms >= 0;
     for sync in report.description.mirrors.values().flat_map(|status| &status.syncs) {
         let is = |step: SyncStep| step.name() == sync.name;
         let needs_source = is(SyncStep::Acls) || is(SyncStep::Quotas) || is(SyncStep::Settings);
         if let Some(error) = &sync.last_error
             && (is(SyncStep::Groups) || (is_alive && needs_source))
+            && (is_alive || !(*error == Problem::SourceUnreachable || is_timeout(error)))
         {
             let step = sync.name.clone();
             let cause = error.clone().into();

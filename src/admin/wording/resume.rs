@@ -83,6 +83,7 @@ fn age(ms: i64) -> String {
 #[cfg(test)]
 mod tests {
     use mirror::MirroringState;
+    use mirror::problem::Clusters;
     use operations::description::Description;
     use operations::rows::row;
     use operations::stop::groups::{CommitTime, GroupCommits, Position};
@@ -90,6 +91,7 @@ mod tests {
     use operations::stop::source::StopObservation;
 
     use super::*;
+    use crate::line::printed;
 
     fn stopped(partition: i32) -> PartitionRow {
         row("a", partition, 0).with(|row| {
@@ -113,6 +115,23 @@ mod tests {
         assert_eq!(rewinds(&summary(rows)).unwrap(), later);
         let text = later.to_string();
         assert!(text.contains("a-6 to 100, a-8 to 100") && text.contains("a-39 to 100"), "{text}");
+    }
+
+    #[test]
+    fn each_topic_begins_a_line_of_rewinds_that_fits_a_terminal() {
+        let mut rows: Vec<PartitionRow> = (0..7).map(stopped).collect();
+        rows.push(PartitionRow { topic: "b".to_owned(), ..stopped(0) });
+
+        let lines = printed(rewinds(&summary(rows)).as_slice(), Clusters::MIRROR);
+        assert!(lines[0].ends_with("the last mirrored offset:"), "{lines:?}");
+        assert_eq!(
+            lines[1..],
+            [
+                "- rewind a-0 to 100, a-1 to 100, a-2 to 100, a-3 to 100, a-4 to 100, a-5 to 100",
+                "- rewind a-6 to 100",
+                "- rewind b-0 to 100"
+            ]
+        );
     }
 
     #[test]

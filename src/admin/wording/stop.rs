@@ -16,7 +16,8 @@ use crate::resume;
 pub fn summary(stopped: &Stopped, clusters: Clusters) -> (Vec<[String; 5]>, String) {
     let Some(report) = &stopped.report else { return (Vec::new(), String::new()) };
     let details = [report::details(report), resume::groups(report, Verbosity::Verbose)].concat();
-    (report::table(report), details.iter().map(|detail| detail.text(clusters) + "\n").collect())
+    let lines = printed(&details, clusters).into_iter().map(|line| line + "\n");
+    (report::table(report), lines.collect())
 }
 
 /// The first lines after a stop: what is writable, what it lacks, and what to do now.

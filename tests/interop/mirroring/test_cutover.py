@@ -387,7 +387,7 @@ def test_repeated_drain_fails_only_if_the_source_has_grown(source, destination, 
     topic, cli = mirrored.topic, mirrored.cli
     cli.must("--start", "--mirror", topic, "--topics", f"{topic}-.*")
     done = cli.run("--stop", "--drain", "--mirror", topic, "--topics", ".*", "--verbose")
-    assert done.returncode == 0 and "These patterns are removed" in done.stderr, done
+    assert done.returncode == 0 and "these patterns are removed" in done.stderr, done
     assert "go on discovering" not in done.stderr, done
     # The drain of a stopped topic fails if the source needs more than a second.
     (partition,) = harness.eventually(lambda: mirrored.json("--stop", "--drain"))["partitions"]

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import re
+import subprocess
 import time
 
 import harness
@@ -126,6 +127,20 @@ def test_stop_names_deleted_records_that_return_and_topics_that_stay_read_only()
         names_both("--dry-run")
         names_both("--wait")
         assert "read-only" not in cli.notes("--stop", "--mirror", "m", "--topics", "dead")
+
+
+def test_verbose_report_has_the_rewinds_before_its_details_and_its_table():
+    with harness.Heliograph(nodes=1) as source, harness.Heliograph(nodes=1) as destination:
+        mirror_orders(source, destination)
+        source.kill()
+        stop = [harness.heliograph_binary(), "kafka-mirrors", "--bootstrap-server",
+                destination.bootstrap, "--stop", *ORDERS, "--wait", "--verbose"]
+        text = subprocess.run(stop, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+                              check=True, timeout=60).stdout
+        parts = "is writable", "\n- rewind orders-0 to 100\n", "not be checked", "RECORDS-LOST"
+        assert sorted(parts, key=text.index) == list(parts), text
+        assert text.count("last responded") == 1 and "Warning" not in text, text
+        assert text.endswith(" ?\n"), text
 
 
 def test_drained_stop_gives_no_advice_then_or_later():

@@ -70,9 +70,9 @@ def test_kafka_mirrors_fails_over_and_back_between_two_heliographs(tmp_path):
         reader.expect(create, "Created mirror main", "Started 1 mirror topic", CAUGHT_UP)
         reader.expect(verify, "MIRRORING", "orders 0 +EQUAL +0-999 ")
         reader.run("kill -9 $source_pid; wait $source_pid")
-        reader.expect(dry_run, "orders would become writable; at least 0 records")
+        reader.expect(dry_run, "orders would become writable; an unknown number of records")
         reader.expect(fail_over, "Stopped mirroring for 1 topic", "responded at 2",
-                      r"orders +0 +999 +\d+ +at least 0\n", r"orders-0\s+to\s+1000\b")
+                      r"orders +0 +999 +\d+ +\?\n", r"orders-0\s+to\s+1000\b")
         reader.run("seq 1001 1500 | produce $standby")
 
         reader.start_cluster("source", port)

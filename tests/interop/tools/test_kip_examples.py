@@ -171,7 +171,7 @@ def stop_and_delete(reader):
                              "Stopped mirroring for 1 topic(s) in mirror my-mirror: [orders-us]",
                              warns=True)
     # On a busy machine, the source's response may miss the tool's timeout.
-    assert re.fullmatch("Warning: the source is alive.*\n|(.*\n)*.* rewind orders-us-0 to 3 .*\n",
+    assert re.fullmatch("Warning: the source is alive.*\n|(.*\n)*- rewind orders-us-0 to 3\b.*\n",
                         warnings)
     reader.run(f"{MIRRORS} --stop --topics '.*' --mirror my-mirror")
     reader.expect(f"{MIRRORS} --delete --mirror my-mirror", "Deleted mirror my-mirror")

@@ -333,7 +333,7 @@ def test_stop_waits_and_prints_a_summary(cli, source, unique):
     # On a busy machine, the source's second response may miss the tool's timeout.
     lost = ["0"]
     if "The source did not report its latest offsets in time" in done.stderr:
-        lost = ["at", "least", "0"]
+        lost = ["?"]
     assert "  2 of 2 partitions" in notes
     assert "\nThe source is alive: it answered at 2" in done.stderr, notes
     assert notes[-1] == f"The last sync found no offsets of consumer groups to copy in {topic}."

@@ -1,5 +1,6 @@
 //! The output that an action of `kafka-mirrors` returns.
 
+use std::collections::BTreeSet;
 use std::ops::Deref;
 
 use mirror::problem::{Clusters, Problem};
@@ -18,6 +19,8 @@ pub(super) struct Printout {
     pub output: String,
     pub notes: Messages,
     pub failures: Messages,
+    /// More text for standard output, which follows the notes and failures.
+    pub appendix: String,
     /// `--verify` has found a difference.
     pub differs: bool,
     /// The object that `--json` prints instead of `output`; null if the action failed early.
@@ -110,6 +113,12 @@ impl Messages {
         for all in [&mut self.lines, &mut self.warnings] {
             all.splice(..0, lines.iter().cloned());
         }
+    }
+
+    /// Moves the lines that need `--verbose` behind the others.
+    pub fn put_details_last(&mut self) {
+        let warnings: BTreeSet<&String> = self.warnings.iter().collect();
+        self.lines.sort_by_key(|line| !warnings.contains(line));
     }
 
     /// Makes the lines added so far print even without `--verbose`.

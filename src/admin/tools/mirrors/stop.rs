@@ -64,14 +64,17 @@ pub(super) async fn run(
     if mode != StopMode::DryRun {
         Box::pin(add_warnings(admin, &stopped, mode, &mut notes)).await;
     }
-    if mode != StopMode::DryRun || is_json {
+    if is_json {
         notes.add(stopped.report.iter().flat_map(wording::report::details));
+    } else if mode != StopMode::DryRun {
+        notes.add(stopped.report.iter().flat_map(wording::report::details_after_overview));
     }
     if let Some(report) = stopped.report.as_ref().filter(|_| mode != StopMode::DryRun)
         && (verbosity == Verbosity::Verbose || report.may_reuse_offsets())
     {
         notes.add(wording::resume::groups(report, verbosity));
     }
+    notes.put_details_last();
     // A stop of a pattern that has no topics has nothing else to print.
     if stopped.outcome.change.is_none() {
         notes.show_all();
@@ -85,22 +88,23 @@ pub(super) async fn run(
 
     // A dry run is verbose in all else, but a thousand groups would bury its forecast.
     let of_groups = if arguments.verbose { Verbosity::Verbose } else { Verbosity::Normal };
+    let mut appendix = String::new();
     let below = match (mode, &stopped.report) {
         (StopMode::DryRun, _) => {
             fit(&wording::stop::forecast(&stopped, of_groups), terminal_width())
         }
         (StopMode::UntilStopped | StopMode::Drain { .. }, Some(report)) if !is_json => {
-            let mut text = fit(&opening.join("\n"), terminal_width());
             // A repeated stop can no longer count what a running source had more.
             if verbosity == Verbosity::Verbose || report.source_has_more() {
-                text += &table(wording::report::table(report), &[0], terminal_width());
+                appendix = table(wording::report::table(report), &[0], terminal_width());
             }
-            text
+            fit(&opening.join("\n"), terminal_width())
         }
         (StopMode::Briefly | StopMode::UntilStopped | StopMode::Drain { .. }, _) => String::new(),
     };
     let printout = Printout::new(request.mirror, stopped.outcome);
-    Ok(Printout { json, notes, output: format!("{}{below}", printout.output), ..printout })
+    let output = format!("{}{below}", printout.output);
+    Ok(Printout { output, notes, appendix, json, ..printout })
 }
 
 /// Whether all topics were to be stopped, and the mirror has none. That is no failure, so that the

@@ -75,6 +75,23 @@ fn loss_without_the_source_is_a_timestamped_lower_bound() {
 }
 
 #[test]
+fn counted_records_do_not_hide_that_the_newest_may_be_missing() {
+    let summary = |rows, source| {
+        let description = Description { rows, ..Description::default() };
+        StopSummary::new(description, source, counted(PartitionRemoval::default()).into())
+    };
+    let other = PartitionRow { topic: "b".to_owned(), ..stopped(1) };
+    let report = summary(vec![stopped(0), other], StopObservation::default());
+    let text = overview(&report, Clusters::MIRROR);
+    assert!(text.contains("in b. It may also lack the newest records in a, b."), "{text}");
+    assert_eq!([&table(&report)[1][4], &table(&report)[2][4]], ["?", "at least 1"]);
+    assert!(forecast(&report)[0].contains("an unknown number of records"));
+
+    let text = overview(&summary(vec![stopped(0)], source(&[600])), Clusters::MIRROR);
+    assert!(text.ends_with("It lacks 500 records of the source, in a."), "{text}");
+}
+
+#[test]
 fn loss_is_exact_only_with_a_fresh_and_stable_source_end_offset() {
     assert_eq!(report(stopped(0), &source(&[600])).0, "500");
     let growing = StopObservation { growing: ["a".to_owned()].into(), ..source(&[600]) };
@@ -124,7 +141,7 @@ fn offset_to_rewind_to_is_given_unless_everything_was_copied() {
         let report = StopSummary::new(description, source, StopRemovals::default().into());
         let offset = report.json()["partitions"][0]["rewindOffset"].as_i64();
         let text = printed(&details(&report), Clusters::MIRROR).concat();
-        assert!(offset.is_none_or(|to| text.contains(&format!("rewind a-0 to {to} "))), "{text}");
+        assert!(offset.is_none_or(|to| text.ends_with(&format!("rewind a-0 to {to}"))), "{text}");
         assert_eq!(text.contains("rewind"), offset.is_some(), "{text}");
         offset
     };
@@ -136,7 +153,7 @@ fn offset_to_rewind_to_is_given_unless_everything_was_copied() {
         row.destination.start_offset = Some(80);
     });
     assert_eq!(rewind(empty, source(&[100])), Some(80));
-    assert!(report(stopped(0), &source(&[100, 8])).1.contains("rewind a-1 to 0 "));
+    assert!(report(stopped(0), &source(&[100, 8])).1.contains("rewind a-1 to 0\n"));
 }
 
 #[test]

@@ -44,7 +44,7 @@ pub async fn execute(
         Ok(exit_code) => (exit_code, String::new()),
         Err(error) => (ExitCode::FAILURE, format!("{error:#}")),
     };
-    Transcript { output: String::new(), messages, exit_code }
+    Transcript { output: String::new(), messages, appendix: String::new(), exit_code }
 }
 
 /// The commands in a text, without the word `heliograph`.

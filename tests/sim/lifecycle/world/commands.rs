@@ -143,7 +143,7 @@ impl Process {
         }
 
         let mut result = CommandResult { messages: self.laptop.take_text(), ..Default::default() };
-        if let Some(Transcript { output, messages, exit_code }) = transcript {
+        if let Some(Transcript { output, messages, exit_code, .. }) = transcript {
             result.exit_code = Some(exit_code);
             result.json = serde_json::from_str(&output).unwrap_or_default();
             result.messages += &messages;
@@ -155,12 +155,18 @@ impl Process {
     async fn execute(&self) -> Transcript {
         if let Some(line) = self.line.strip_prefix("standby ") {
             let (exit_code, json) = Box::pin(self.laptop.execute(line)).await;
-            return Transcript { output: json.to_string(), messages: String::new(), exit_code };
+            return Transcript {
+                output: json.to_string(),
+                messages: String::new(),
+                appendix: String::new(),
+                exit_code,
+            };
         }
         let admin = MirrorAdmin::new(self.to_cluster.client());
         let connect = |_: &ClientSettings, _: &str| self.to_source.client();
         let transcript = Box::pin(kafka_tools::execute(&admin, &connect, &self.line)).await;
-        self.laptop.note(&format!("{}{}", transcript.output, transcript.messages));
+        let Transcript { output, messages, appendix, .. } = &transcript;
+        self.laptop.note(&format!("{output}{messages}{appendix}"));
         transcript
     }
 }
