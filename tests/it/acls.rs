@@ -95,7 +95,7 @@ async fn secured(name: &str, nodes: usize, links: LinkMode, more: &[(&str, &str)
 
 async fn grant(fixture: &Fixture, user: &str, permissions: &[Grant]) {
     let creations = permissions.iter().map(|permission| allow(user, *permission)).collect();
-    let created = fixture.call(1, CreateAclsRequest { creations }).await;
+    let created = fixture.call(1, CreateAclsRequest { creations, copied_by_mirror: None }).await;
     assert!(created.results.iter().all(|result| result.error_code == 0), "{created:?}");
 }
 
@@ -369,7 +369,12 @@ async fn a_mirror_needs_no_acls_of_its_own() {
     all_groups.resource_pattern_type = PatternType::Literal.code();
     creations.push(all_groups);
     creations.push(allow("node", (Cluster, ClusterAction)));
-    call(&caller(fixture.any(), ADMIN, false), 3, CreateAclsRequest { creations }.into()).await;
+    call(
+        &caller(fixture.any(), ADMIN, false),
+        3,
+        CreateAclsRequest { creations, copied_by_mirror: None }.into(),
+    )
+    .await;
     fixture.create_mirror_named(MIRROR, &crate::fixture::address(source.any()).to_string()).await;
     fixture.start_mirroring_in(MIRROR, TOPIC).await;
     eventually("the offset is copied", async || fixture.committed(GROUP, TOPIC).await.0 == 1)

@@ -165,7 +165,8 @@ async fn alter_configs_replaces_all_settings_or_none() {
 async fn every_item_of_an_acl_request_gets_security_disabled() {
     let fixture = Fixture::start("acls", 1, LinkMode::Local, &[]).await;
     for version in ApiKey::DescribeAcls.versions() {
-        let create = CreateAclsRequest { creations: vec![Default::default(); 2] };
+        let create =
+            CreateAclsRequest { creations: vec![Default::default(); 2], copied_by_mirror: None };
         let created = call(&fixture, 1, version, create).await;
         let delete = DeleteAclsRequest { filters: vec![Default::default(); 3] };
         let deleted = call(&fixture, 1, version, delete).await;

@@ -41,7 +41,7 @@ async fn mutations_beyond_the_quota_are_refused_or_in_old_versions_throttled() {
     let value = 1000.0 / f64::from(PARTITION_MS);
     let ops = vec![OpData { key: "controller_mutation_rate".to_owned(), value, remove: false }];
     let entries = vec![EntryData { entity: entity.to_vec(), ops }];
-    let quota = AlterClientQuotasRequest { entries, validate_only: false };
+    let quota = AlterClientQuotasRequest { entries, validate_only: false, copied_by_mirror: None };
     let set = call(&fixture, 1, 0, quota).await;
     assert_eq!(set.entries[0].error_code, 0);
 

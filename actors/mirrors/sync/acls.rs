@@ -113,8 +113,13 @@ async fn copy(context: &MirrorContext, before: &MetadataImage, waiting: NewTopic
     let spared = Box::pin(spare_moved_groups(context, &theirs, &mut request)).await;
     let closing = Box::pin(keep_copies_closed(context, &theirs, &mut request)).await?;
 
-    // Most syncs find no difference, and need not occupy the controller.
+    // The source's response may be older than an ACL that a failback has handed over meanwhile.
     let mut after = MetadataImage::clone(&host.image());
+    let earlier: BTreeSet<_> = before.acls.copied_by(mirror).collect();
+    let handed_over = after.acls.copied_by(mirror).filter(|acl| !earlier.contains(acl));
+    request.acls.extend(handed_over.cloned().map(SourceAcl::from));
+
+    // Most syncs find no difference, and need not occupy the controller.
     let changes = match after.decide_record_mirror_acls(&request) {
         // Valid ACLs under the current rules are only refused for their size.
         Err(_) if after.acl_rules(mirror) == request.rules => Err(Problem::TooManyAcls.into()),

@@ -4,7 +4,8 @@
 //! ACL that a client creates here, before or after a copy, belongs to this cluster. So do the ACLs
 //! of stopped topics and moved groups, and all of them once every topic is stopped or the mirror
 //! is deleted. If the source deletes a pattern that also reaches what has not moved, an ACL for
-//! each name that has moved replaces it.
+//! each name that has moved replaces it. A client can hand an ACL over to a mirror, as a failback
+//! does with those that it takes to the source.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -125,6 +126,13 @@ impl MetadataImage {
             .get(ResourceKind::Mirror, mirror, ACL_INCLUDE)
             .map(split_list)
             .unwrap_or_default()
+    }
+
+    /// The record that makes an existing ACL a copy, unless the mirror copies no ACLs.
+    pub(super) fn hand_over_acl(&self, mirror: &str, acl: &Acl) -> Option<MetadataRecord> {
+        let is_local = self.acls.contains(acl) && self.acls.copiers(acl).next().is_none();
+        (is_local && !self.acl_rules(mirror).is_empty())
+            .then(|| claim(&MirrorName::from(mirror), acl))
     }
 
     /// Whether the mirror has topics, and all of them have been stopped with their ACLs here.

@@ -71,7 +71,7 @@ impl MetadataImage {
     }
 
     /// Creates ACLs, with one result for each. One that exists already succeeds, and no mirror
-    /// deletes it from then on.
+    /// deletes it from then on. A request that names a mirror only hands ACLs over to it.
     pub fn decide_create_acls(&self, request: &CreateAclsRequest) -> Decision<CreateAclsResponse> {
         let mut created = BTreeSet::new();
         let mut response = CreateAclsResponse::default();
@@ -81,8 +81,13 @@ impl MetadataImage {
             response.results.push(AclCreationResult { error_code, error_message });
             created.extend(acl.ok());
         }
-        let records = created.into_iter().flat_map(|acl| self.acls.make_local(acl));
-        Decision::new(records.collect(), response)
+        let records = match &request.copied_by_mirror {
+            Some(mirror) => {
+                created.iter().filter_map(|acl| self.hand_over_acl(mirror, acl)).collect()
+            }
+            None => created.into_iter().flat_map(|acl| self.acls.make_local(acl)).collect(),
+        };
+        Decision::new(records, response)
     }
 
     /// Deletes the ACLs that match filters, and the denials that stopped topics have kept from

@@ -26,7 +26,10 @@ fn acl(permission: Permission, operation: Operation, name: &str) -> AclCreation 
 }
 
 fn create(image: &mut MetadataImage, acls: &[AclCreation]) -> Vec<i16> {
-    let decision = image.decide_create_acls(&CreateAclsRequest { creations: acls.to_vec() });
+    let decision = image.decide_create_acls(&CreateAclsRequest {
+        creations: acls.to_vec(),
+        copied_by_mirror: None,
+    });
     image.replay_batch(&decision.records).unwrap();
     decision.response.results.iter().map(|result| result.error_code).collect()
 }
@@ -168,7 +171,7 @@ fn invalid_acls_fail_alone_and_duplicates_are_stored_once() {
         let mut image = MetadataImage::default();
         assert_eq!(create(&mut image, &[good(), bad, good()]), [0, 42, 0]);
         assert_eq!(image.acls.iter().count(), 1);
-        let again = CreateAclsRequest { creations: vec![good()] };
+        let again = CreateAclsRequest { creations: vec![good()], copied_by_mirror: None };
         assert!(image.decide_create_acls(&again).records.is_empty());
     }
 }

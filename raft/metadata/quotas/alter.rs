@@ -25,7 +25,8 @@ const CLIENT_KEYS: &[QuotaKey] = &[
 
 impl MetadataImage {
     /// Sets and removes quotas, with one result per entry. An entry applies as a whole or not at
-    /// all, and values that are already in force get no record.
+    /// all, and values that are already in force get no record. A request that names a mirror only
+    /// hands quotas over to it.
     pub fn decide_alter_quotas(
         &self,
         request: &AlterClientQuotasRequest,
@@ -38,7 +39,10 @@ impl MetadataImage {
                 if !seen.insert(entity.clone()) {
                     return Err(invalid("The entity appears more than once in the request."));
                 }
-                self.quota_changes(&entity, &entry.ops)
+                match &request.copied_by_mirror {
+                    Some(mirror) => self.hand_over_quotas(mirror, &entity, &entry.ops),
+                    None => self.quota_changes(&entity, &entry.ops),
+                }
             });
             response.entries.push(result(entry, outcome.as_ref().err()));
             records.extend(outcome.unwrap_or_default());

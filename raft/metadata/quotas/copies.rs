@@ -3,17 +3,18 @@
 //! A mirror changes and removes only the quotas that it has copied. A quota that a client sets on
 //! this cluster is local, even if it was a copy before. Copies also become local once all topics
 //! are stopped, or when the mirror no longer copies quotas. If two mirrors have the same quota,
-//! the first to copy it owns it.
+//! the first to copy it owns it. A client can hand a quota over to a mirror, as a failback does
+//! with those that it takes to the source.
 
 use std::collections::BTreeMap;
 
 use config::QUOTAS_INCLUDE;
 use config::schema::split_list;
-use protocol::messages::alter_client_quotas_request::EntityData;
+use protocol::messages::alter_client_quotas_request::{EntityData, OpData};
 use protocol::messages::record_mirror_quotas_request::SourceQuota;
 use protocol::messages::{RecordMirrorQuotasRequest, RecordMirrorQuotasResponse};
 
-use super::{ClientQuota, MirrorQuota, QuotasImage, alter};
+use super::{ClientQuota, MirrorQuota, QuotaEntity, QuotasImage, alter};
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::MetadataImage;
@@ -97,6 +98,32 @@ impl MetadataImage {
             ClientQuota { entity, key, value }.into_record(copier)
         });
         Ok(Decision::new(records.collect(), RecordMirrorQuotasResponse::default()))
+    }
+
+    /// The records that make local quotas copies, if they still have these values and the mirror
+    /// copies any quotas.
+    pub(super) fn hand_over_quotas(
+        &self,
+        mirror: &str,
+        entity: &QuotaEntity,
+        quotas: &[OpData],
+    ) -> Result<Vec<MetadataRecord>, Error> {
+        if self.quota_patterns(mirror).is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let mirror = MirrorName::from(mirror);
+        let mut records = Vec::new();
+        for quota in quotas {
+            let key = alter::key(entity, &quota.key)?;
+            let value = Some(alter::value(key, quota.value)?);
+            let is_copy = self.quotas.copiers.contains_key(&(entity.clone(), key));
+            if !is_copy && self.quotas.get(entity, key) == value {
+                let quota = ClientQuota { entity: entity.clone(), key, value };
+                records.push(quota.into_record(Some(&mirror)));
+            }
+        }
+        Ok(records)
     }
 
     /// Makes a mirror's copies local if its `mirror.quotas.include` has become empty.

@@ -27,7 +27,7 @@ fn request(entity: &str, changes: &[(&str, Option<f64>)]) -> AlterClientQuotasRe
         remove: value.is_none(),
     });
     let entries = vec![EntryData { entity: entity.collect(), ops: ops.collect() }];
-    AlterClientQuotasRequest { entries, validate_only: false }
+    AlterClientQuotasRequest { entries, validate_only: false, copied_by_mirror: None }
 }
 
 fn alter(image: &mut MetadataImage, entity: &str, key: &str, value: Option<f64>) -> i16 {

@@ -24,6 +24,7 @@ pub mod scope;
 
 mod compaction;
 mod denials;
+mod handover;
 mod losses;
 mod plan;
 mod run;

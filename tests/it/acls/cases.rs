@@ -456,7 +456,7 @@ fn cluster(of: &Inputs) -> Vec<Case> {
         case(&describe, ListPartitionReassignmentsRequest::default()),
         case(&describe, describe_acls),
         case(&describe, DescribeUserScramCredentialsRequest::default()),
-        case(&alter, CreateAclsRequest { creations }),
+        case(&alter, CreateAclsRequest { creations, copied_by_mirror: None }),
         case(&alter, super::revoke("unknown")),
         case(&alter, credentials),
         case(&alter, elect),

@@ -141,17 +141,17 @@ async fn denials_are_copied_with_their_permissions_or_reported() {
     let mut creations = Vec::from(["a", "b"].map(|user| deny(user, "orders-eu")));
     creations.extend([deny("*", TOPIC), deny("*", "other"), deny("unselected", TOPIC)]);
     creations.push(allow("a", (Topic, Write)));
-    source.call(1, CreateAclsRequest { creations }).await;
+    source.call(1, CreateAclsRequest { creations, copied_by_mirror: None }).await;
     wait_for_users(&destination, "a a").await;
     wait_for_report(&destination, "1 denial is not copied").await;
 
     // The old topic is closed to c, who already writes to the new one.
     let creations = vec![allow("c", (Topic, Write))];
-    source.call(1, CreateAclsRequest { creations }).await;
+    source.call(1, CreateAclsRequest { creations, copied_by_mirror: None }).await;
     wait_for_users(&destination, "a a c").await;
     let wider = AclCreation { host: "127.0.0.1".to_owned(), ..allow("c", (Topic, Write)) };
     let creations = vec![deny("c", "orders-eu"), wider];
-    source.call(1, CreateAclsRequest { creations }).await;
+    source.call(1, CreateAclsRequest { creations, copied_by_mirror: None }).await;
     wait_for_users(&destination, "a a c c").await;
     wait_for_report(&destination, "2 denials are on stopped topics").await;
 }
@@ -181,7 +181,7 @@ async fn copy_of_a_deleted_topic_keeps_its_denials_and_stays_closed() {
     source.create("orders-eu", 1, 1).await;
     let denial =
         AclCreation { permission_type: Permission::Deny.code(), ..allow("d", (Topic, Delete)) };
-    source.call(1, CreateAclsRequest { creations: vec![denial] }).await;
+    source.call(1, CreateAclsRequest { creations: vec![denial], copied_by_mirror: None }).await;
     grant(&source, "a", &[(Topic, Read)]).await;
     destination.set(MIRROR_CONFIG, MIRROR, INCLUDE, Some("*;*;*;*;User:.")).await;
     destination.start_mirroring_in(MIRROR, TOPIC).await;
@@ -213,7 +213,7 @@ async fn denial_of_the_source_applies_from_the_start_along_a_chain_and_after_the
     let (source, destination) = clusters("acl-source-denials").await;
     let denial =
         AclCreation { permission_type: Permission::Deny.code(), ..allow("alice", (Topic, All)) };
-    source.call(1, CreateAclsRequest { creations: vec![denial] }).await;
+    source.call(1, CreateAclsRequest { creations: vec![denial], copied_by_mirror: None }).await;
     destination.create("orders-own", 1, 1).await;
     let alice = caller(destination.any(), "alice", false);
     let bob = caller(destination.any(), "bob", false);

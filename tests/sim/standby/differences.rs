@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use client::admin::acls::ANY;
+use client::admin::quotas::{Entity, Quotas};
 use protocol::batch::BatchBuilder;
 use protocol::control::TransactionEnd;
 use protocol::ids::TopicPartition;
@@ -11,7 +13,7 @@ use protocol::messages::{DeleteGroupsRequest, JoinGroupRequest};
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::remedies::desk::{self, Desk, Setup, values, write};
+use super::remedies::desk::{self, Desk, MIRROR, OTHER_TOPIC, Setup, values, write};
 use crate::harness::clients::transactional_producer::Output;
 use crate::harness::mirroring::clients::GROUP;
 use crate::harness::mirroring::operator::TOPIC_RESOURCE;
@@ -261,4 +263,95 @@ fn quota_of_the_standby_alone_holds_up_no_switchover_after_a_failback() {
 
         desk.confirm("switchover --force --deletions apply").await;
     });
+}
+
+fn quota_of_alice(rate: f64) -> BTreeMap<Entity, Quotas> {
+    let user = Entity::from([("user".to_owned(), Some("alice".to_owned()))]);
+    BTreeMap::from([(user, Quotas::from([("consumer_byte_rate".to_owned(), rate)]))])
+}
+
+fn reading_group(user: &str) -> String {
+    format!("--allow-principal User:{user} --operation Read --group readers")
+}
+
+/// Stops these topics, and then gives Alice a new ACL and another quota on the standby.
+async fn admit_alice_during_an_outage(desk: &Desk, topics: &str) {
+    let everything = "--operation All --topic * --group * --transactional-id * --cluster";
+    desk.on_kafka(&format!("kafka-acls --add --allow-principal User:mirror {everything}")).await;
+    desk.tool.source().set_quotas(&quota_of_alice(1e6)).await.unwrap();
+    desk.create("").await;
+    desk.mirrors("--stop --wait", topics).await;
+
+    write(&desk.pair.standby, TOPIC, 101).await;
+    desk.on_standby(&format!("kafka-acls --add {}", reading_group("alice"))).await;
+    desk.tool.standby().admin.set_quotas(&quota_of_alice(2e6)).await.unwrap();
+}
+
+async fn has_acl_on_standby(desk: &Desk, principal: &str) -> bool {
+    let acls = desk.tool.standby().admin.acls(ANY, None, ANY).await.unwrap();
+    acls.iter().any(|acl| acl.principal == principal)
+}
+
+async fn assert_alice_follows_kafka(desk: &Desk) {
+    let standby = desk.tool.standby().admin;
+    assert!(has_acl_on_standby(desk, "User:alice").await);
+    assert_eq!(desk.tool.source().quotas(Vec::new()).await.unwrap(), quota_of_alice(2e6));
+    // A restore puts back what counts as a copy.
+    assert_eq!(standby.copied_quotas(MIRROR).await.unwrap(), quota_of_alice(2e6));
+
+    desk.on_kafka(&format!("kafka-acls --remove --force {}", reading_group("alice"))).await;
+    desk.tool.source().set_quotas(&quota_of_alice(3e6)).await.unwrap();
+    sleep(Duration::from_secs(40)).await;
+    assert!(!has_acl_on_standby(desk, "User:alice").await);
+    assert_eq!(standby.quotas(Vec::new()).await.unwrap(), quota_of_alice(3e6));
+}
+
+#[test]
+fn acl_and_quota_that_were_taken_to_kafka_follow_kafka_unlike_an_acl_granted_on_both() {
+    for topics in [format!("{TOPIC},{OTHER_TOPIC}"), TOPIC.to_owned()] {
+        desk::run(Setup::Secured, async |desk| {
+            admit_alice_during_an_outage(desk, &topics).await;
+            let bob = reading_group("bob");
+            desk.on_standby(&format!("kafka-acls --add {bob}")).await;
+            desk.on_kafka(&format!("kafka-acls --add {bob}")).await;
+
+            desk.confirm(&format!("{FAILBACK} --differences standby")).await;
+            desk.on_kafka(&format!("kafka-acls --remove --force {bob}")).await;
+            assert_alice_follows_kafka(desk).await;
+            assert!(has_acl_on_standby(desk, "User:bob").await);
+        });
+    }
+}
+
+#[test]
+fn failback_that_is_killed_when_kafka_gets_an_acl_or_a_quota_hands_it_over_when_repeated() {
+    for topics in [format!("{TOPIC},{OTHER_TOPIC}"), TOPIC.to_owned()] {
+        desk::run(Setup::Secured, async |desk| {
+            admit_alice_during_an_outage(desk, &topics).await;
+            let failback = format!("{FAILBACK} --differences standby");
+            let confirmed = format!("{failback} --yes");
+            let kafka = &desk.pair.source.brokers()[0].host;
+            let has_acl = || kafka.image().acls.iter().any(|acl| acl.principal == "User:alice");
+            let quotas = kafka.image().quotas.clone();
+            let has_quota = || kafka.image().quotas != quotas;
+
+            for has_arrived in [&has_acl as &dyn Fn() -> bool, &has_quota] {
+                let arrival = async {
+                    while !has_arrived() {
+                        sleep(Duration::from_millis(1)).await;
+                    }
+                };
+                tokio::select! {
+                    biased;
+                    () = arrival => {}
+                    output = Box::pin(desk.standby(&confirmed)) => panic!("{}", output.text),
+                }
+                sleep(Duration::from_secs(40)).await;
+                assert!(has_acl_on_standby(desk, "User:alice").await);
+            }
+
+            desk.confirm(&failback).await;
+            assert_alice_follows_kafka(desk).await;
+        });
+    }
 }

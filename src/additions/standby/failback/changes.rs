@@ -45,6 +45,9 @@ pub struct Changes {
     pub subjects: Vec<ChangeSubject>,
     /// The subjects that the mirror copies, and that the operator's logins may not compare.
     pub(super) hidden: BTreeSet<ChangeSubject>,
+    /// The standby's own ACLs and quotas that an earlier run may have taken to the source. They no
+    /// longer differ.
+    pub(super) perhaps_taken: Vec<StandbyDifference>,
 }
 
 /// One way in which the standby differs from the source.
@@ -129,6 +132,7 @@ impl Changes {
         };
         self.to_choose.extend(found.to_choose.into_iter().filter(stays));
         self.others.extend(found.others.into_iter().filter(stays));
+        self.perhaps_taken.extend(found.perhaps_taken);
     }
 
     fn account_for(&mut self, denials: SourceDenials) {
@@ -244,11 +248,19 @@ impl Clusters<'_> {
         };
         let rules = AclRules::parse(&acl_rules)
             .map_err(|error| client::Error::Failed(error.to_string()))?;
-        let topics = self.topics.iter().map(String::as_str).collect();
-        let scope = AclScope { rules: &rules, topics, was_source: false };
+        let topics: Vec<_> = self.topics.iter().map(String::as_str).collect();
+        let scope = || AclScope { rules: &rules, topics: topics.clone(), was_source: false };
         let own_principal = source.client().username().map(|name| format!("User:{name}"));
         let own_principal = own_principal.as_deref();
-        let mut changes = acl_changes(&on_standby, &at_source, &copied, own_principal, scope);
+        let mut changes = acl_changes(&on_standby, &at_source, &copied, own_principal, scope());
+
+        let none = BTreeSet::new();
+        let takeable = acl_changes(&on_standby, &none, &copied, own_principal, scope()).to_choose;
+        changes.perhaps_taken.extend(takeable.into_iter().filter(|difference| {
+            matches!(difference, StandbyDifference::AclOnlyOnStandby(acl)
+                if at_source.contains(acl) && !copied.contains(acl))
+        }));
+
         let applied = self.standby.source_denials(None).await?;
         changes.account_for(denials::compare(&applied, &on_standby, &at_source, &self.topics));
         Ok(changes)
@@ -372,12 +384,22 @@ fn quota_changes(
         list.entry(entity.clone()).or_default().insert(key.to_owned(), value);
     }
 
+    let mut equal = AllQuotas::new();
+    for (name, entry) in ours.iter().filter(|(_, entry)| entry.origin == Origin::Own) {
+        if theirs.get(name) == Some(&Entry::new(entry.value))
+            && likeness::selects_quota(selected, name.entity.values().map(Option::as_deref))
+        {
+            equal.entry(name.entity.clone()).or_default().insert(name.key.to_owned(), entry.value);
+        }
+    }
+
     let of_standby = |(entity, quotas)| StandbyDifference::Quotas { entity, quotas };
     let of_source = |(entity, quotas)| StandbyDifference::QuotasOnlyAtSource { entity, quotas };
     let to_choose = changed.into_iter().map(of_standby).chain(removed.into_iter().map(of_source));
     Changes {
         to_choose: to_choose.collect(),
         others: others.into_iter().map(of_standby).collect(),
+        perhaps_taken: equal.into_iter().map(of_standby).collect(),
         ..Changes::default()
     }
 }

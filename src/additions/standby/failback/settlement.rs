@@ -17,6 +17,7 @@ use super::changes::{Changes, Clusters, StandbyDifference};
 use super::choices::Choices;
 use super::creation::Creation;
 use super::error::{Error, refuse_if_any};
+use super::handover::Handover;
 use super::operator::{FailbackEvent, Operator};
 use super::plan::FailbackPlan;
 use super::run::{FailbackRun, RunResult};
@@ -51,6 +52,7 @@ pub(super) async fn plan<O: Operator>(
     if run.options.is_dry_run {
         plan.questions.append(&mut blockers);
     }
+    Box::pin(Handover::of(run, plan, &changes).check_permission(run)).await?;
     blockers.extend(Box::pin(missing_permissions(run, &plan.source, &changes)).await?);
     Ok(blockers)
 }
@@ -120,14 +122,19 @@ pub(super) async fn settle<O: Operator>(
     }
     refuse_if_any(blockers)?;
 
-    changes.to_choose.retain(|difference| {
+    let is_due = |difference: &StandbyDifference| {
         due.contains(&difference.subject()) && choices.takes(difference.subject())
-    });
+    };
+    changes.to_choose.retain(is_due);
+    changes.perhaps_taken.retain(is_due);
+    let handover = Handover::of(run, plan, &changes);
+    Box::pin(handover.begin(run)).await?;
     if !changes.to_choose.is_empty() {
         let taken = SourceChanges::of(changes.to_choose.iter());
         Box::pin(taken.apply::<O::Error>(&plan.source, backfill)).await?;
         run.show(FailbackEvent::DifferencesTaken(&changes.to_choose));
     }
+    Box::pin(handover.finish(run)).await?;
     Ok(())
 }
 

@@ -115,6 +115,15 @@ impl Admin {
 
     /// Creates the ACLs that do not exist yet. Those before a failure may have been created.
     pub async fn create_acls(&self, acls: &[Acl]) -> Result<()> {
+        self.send_acls(acls, None).await
+    }
+
+    /// Lets a mirror of this Heliograph cluster treat existing ACLs as copies from its source.
+    pub async fn hand_over_acls(&self, mirror: &str, acls: &[Acl]) -> Result<()> {
+        self.send_acls(acls, Some(mirror)).await
+    }
+
+    async fn send_acls(&self, acls: &[Acl], mirror: Option<&str>) -> Result<()> {
         for part in acls.chunks(CREATIONS_MAX) {
             let creations = part.iter().cloned().map(|acl| AclCreation {
                 resource_type: acl.resource_type,
@@ -125,7 +134,10 @@ impl Admin {
                 operation: acl.operation,
                 permission_type: acl.permission,
             });
-            let request = CreateAclsRequest { creations: creations.collect() };
+            let request = CreateAclsRequest {
+                creations: creations.collect(),
+                copied_by_mirror: mirror.map(str::to_owned),
+            };
             let response = self.send(request).await?;
             for result in response.results {
                 check_code(result.error_code, result.error_message.as_deref())?;

@@ -41,18 +41,28 @@ impl Admin {
 
     /// Sets these quotas, and leaves all others alone.
     pub async fn set_quotas(&self, quotas: &BTreeMap<Entity, Quotas>) -> Result<()> {
-        self.alter_quotas(quotas, ChangeMode::Apply).await
+        self.alter_quotas(quotas, ChangeMode::Apply, None).await
+    }
+
+    /// Lets a mirror of this Heliograph cluster treat existing quotas as copies from its source.
+    pub async fn hand_over_quotas(
+        &self,
+        mirror: &str,
+        quotas: &BTreeMap<Entity, Quotas>,
+    ) -> Result<()> {
+        self.alter_quotas(quotas, ChangeMode::Apply, Some(mirror)).await
     }
 
     /// Fails if [`Admin::set_quotas`] would, and changes nothing.
     pub async fn validate_quotas(&self, quotas: &BTreeMap<Entity, Quotas>) -> Result<()> {
-        self.alter_quotas(quotas, ChangeMode::ValidateOnly).await
+        self.alter_quotas(quotas, ChangeMode::ValidateOnly, None).await
     }
 
     async fn alter_quotas(
         &self,
         quotas: &BTreeMap<Entity, Quotas>,
         mode: ChangeMode,
+        mirror: Option<&str>,
     ) -> Result<()> {
         let validate_only = mode == ChangeMode::ValidateOnly;
         let entries = quotas.clone().into_iter().map(|(entity, quotas)| EntryData {
@@ -66,7 +76,11 @@ impl Admin {
                 .collect(),
         });
         for entries in entries.collect::<Vec<_>>().chunks(ENTITIES_MAX) {
-            let request = AlterClientQuotasRequest { entries: entries.to_vec(), validate_only };
+            let request = AlterClientQuotasRequest {
+                entries: entries.to_vec(),
+                validate_only,
+                copied_by_mirror: mirror.map(str::to_owned),
+            };
             let response = self.send(request).await?;
             for result in response.entries {
                 check_code(result.error_code, result.error_message.as_deref())?;

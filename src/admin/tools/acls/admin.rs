@@ -80,7 +80,9 @@ pub async fn create(
         operation: entry.operation,
         permission_type: entry.permission,
     });
-    let response = call(admin, CreateAclsRequest { creations: creations.collect() }).await?;
+    let response =
+        call(admin, CreateAclsRequest { creations: creations.collect(), copied_by_mirror: None })
+            .await?;
     for result in &response.results {
         check_code(result.error_code, result.error_message.as_deref())?;
     }

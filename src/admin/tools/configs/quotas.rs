@@ -74,7 +74,11 @@ pub async fn alter(
         entity_name: name.clone().filter(|name| !name.is_empty()),
     });
     let entries = vec![EntryData { entity: entity.collect(), ops }];
-    let response = call(admin, AlterClientQuotasRequest { entries, validate_only: false }).await?;
+    let response = call(
+        admin,
+        AlterClientQuotasRequest { entries, validate_only: false, copied_by_mirror: None },
+    )
+    .await?;
     for result in &response.entries {
         check_code(result.error_code, result.error_message.as_deref())?;
     }

@@ -10,6 +10,7 @@ use standby::backfill::differences::ChangeSubject;
 use super::{Pairing, Promise, Rest, Violation, pairings};
 use crate::lifecycle::ledger::{Event, Ledger};
 use crate::lifecycle::names::{Cluster, Topic, User};
+use crate::lifecycle::observation::Observation;
 use crate::lifecycle::steps::HistoryStep;
 
 type Acls = BTreeSet<(Cluster, User, Topic)>;
@@ -19,10 +20,18 @@ type Acls = BTreeSet<(Cluster, User, Topic)>;
 pub struct Permissions {
     grants: Acls,
     denials: Acls,
+    /// The standby's grants that a failback may have taken to Kafka, so that they follow Kafka.
+    offered: Acls,
 }
 
 fn covers(acls: &Acls, cluster: Cluster, user: User, topic: Topic) -> bool {
     [user, User::Everybody].iter().any(|user| acls.contains(&(cluster, *user, topic)))
+}
+
+fn takes_acls(event: &Event<'_>) -> bool {
+    event.command().is_some_and(|(_, command, _)| {
+        command.choice(ChangeSubject::Acls) == Some(BackfillCluster::Standby)
+    })
 }
 
 impl Promise for Permissions {
@@ -30,7 +39,8 @@ impl Promise for Permissions {
         match *event.step {
             _ if !event.is_done() => {}
             HistoryStep::Grant(cluster, user, topic) => {
-                _ = self.grants.insert((cluster, user, topic))
+                self.grants.insert((cluster, user, topic));
+                self.offered.remove(&(cluster, user, topic));
             }
             HistoryStep::Deny(cluster, user, topic) => {
                 _ = self.denials.insert((cluster, user, topic))
@@ -44,6 +54,9 @@ impl Promise for Permissions {
                 self.denials.retain(|(other, ..)| *other != cluster);
             }
             _ => {}
+        }
+        if takes_acls(event) {
+            self.hand_over(event);
         }
         self.check_lockouts(event)
     }
@@ -77,6 +90,34 @@ impl Promise for Permissions {
 }
 
 impl Permissions {
+    /// A grant that a failback has taken to Kafka is no longer the standby's own. One that both
+    /// operators have made still is, if the mirror had stopped completely.
+    fn hand_over(&mut self, event: &Event<'_>) {
+        let has_failed_over = event.before.on(Cluster::B).all(|(_, view)| !view.is(Mirroring));
+        let on_standby = self.grants.iter().filter(|(cluster, ..)| *cluster == Cluster::B);
+        for grant in on_standby.copied().collect::<Vec<_>>() {
+            let (_, user, topic) = grant;
+            let may_read_on_kafka = |observation: &Observation| {
+                let mut views = observation.on(Cluster::A);
+                let (_, view) = views.find(|(partition, _)| partition.topic() == topic)?;
+                Some(view.readers.contains(&user))
+            };
+            let could_read = may_read_on_kafka(event.before);
+            let was_on_both =
+                could_read == Some(true) && self.grants.contains(&(Cluster::A, user, topic));
+
+            if could_read == Some(false)
+                && may_read_on_kafka(event.after) == Some(true)
+                && !self.grants.contains(&(Cluster::B, User::Everybody, topic))
+                && has_failed_over
+            {
+                self.grants.remove(&grant);
+            } else if !(was_on_both && has_failed_over) {
+                self.offered.insert(grant);
+            }
+        }
+    }
+
     /// Only a cluster's own operator may lock out a user whom that operator has allowed, or a user
     /// of a topic that has moved there. The source's denials apply to copies.
     fn check_lockouts(&self, event: &Event<'_>) -> Vec<Violation> {
@@ -84,9 +125,6 @@ impl Permissions {
         let is_failback =
             event.command().is_some_and(|(_, command, _)| command.does(&["failback", "restore"]));
         let is_drop = event.command().is_some_and(|(_, command, _)| command.does(&["drop"]));
-        let takes_acls = event.command().is_some_and(|(_, command, _)| {
-            command.choice(ChangeSubject::Acls) == Some(BackfillCluster::Standby)
-        });
         let changes_acls = |cluster| match *event.step {
             HistoryStep::Deny(target, ..) | HistoryStep::Revoke(target, ..) => target == cluster,
             _ => event.step.damaged_cluster() == Some(cluster),
@@ -103,13 +141,14 @@ impl Permissions {
                 let standby = event.before.get(Cluster::B, partition);
                 let is_denied_on_standby =
                     standby.is_some_and(|view| !view.readers.contains(&user));
-                if takes_acls && cluster == Cluster::A && is_denied_on_standby {
+                if takes_acls(event) && cluster == Cluster::A && is_denied_on_standby {
                     continue;
                 }
                 let has_moved = before.is(Stopped) && after.is(Stopped);
                 let is_denied =
                     Cluster::ALL.iter().any(|any| covers(&self.denials, *any, user, topic));
-                let is_granted = covers(&self.grants, cluster, user, topic) && !is_denied;
+                let own = &self.grants - &self.offered;
+                let is_granted = covers(&own, cluster, user, topic) && !is_denied;
                 let kind = match (has_moved, is_granted) {
                     (true, _) if !is_failback => "permissions/moved-topic-locked",
                     (false, true) => "permissions/own-grant-removed",

@@ -33,7 +33,7 @@ pub async fn allow_copying(desk: &Desk) {
         permission_type: Permission::Allow.code(),
         ..AclCreation::default()
     });
-    let request = CreateAclsRequest { creations: creations.into() };
+    let request = CreateAclsRequest { creations: creations.into(), copied_by_mirror: None };
     let response = desk.pair.source.call_any(request).await.unwrap();
     assert!(response.results.iter().all(|result| result.error_code == 0), "{response:?}");
 }

@@ -140,10 +140,12 @@ pub const OUR_VERSIONS: [(&str, i16); 6] = [
 ];
 
 /// Fields that only we have: in those versions, or under a tag that Kafka skips.
-const OUR_FIELDS: [(&str, &str); 55] = [
+const OUR_FIELDS: [(&str, &str); 57] = [
+    ("AlterClientQuotasRequest", "CopiedByMirror"),
     ("BrokerHeartbeatRequest", "ReplicaReports"),
     ("BrokerHeartbeatRequest", "IncompleteLeaders"),
     ("BrokerRegistrationRequest", "CompleteReplicas"),
+    ("CreateAclsRequest", "CopiedByMirror"),
     ("CreateTopicsRequest", "MirrorInfo"),
     ("DescribeAclsRequest", "CopiedByMirror"),
     ("DescribeClientQuotasRequest", "CopiedByMirror"),

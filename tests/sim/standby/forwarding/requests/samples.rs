@@ -128,7 +128,7 @@ pub fn grant(user: &str) -> Request {
         operation: Operation::Read.code(),
         permission_type: Permission::Allow.code(),
     };
-    CreateAclsRequest { creations: vec![acl] }.into()
+    CreateAclsRequest { creations: vec![acl], copied_by_mirror: None }.into()
 }
 
 pub fn revocation(user: &str) -> Request {
