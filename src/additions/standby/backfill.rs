@@ -224,6 +224,8 @@ impl<'a> Backfill<'a> {
         refusals.extend(against_lowering);
         if refusals.is_empty() {
             Box::pin(moves::preview_moves(&self.context, &self.partitions, &mut groups)).await?;
+            Box::pin(moves::note_staying_readers(&self.context, &self.partitions, &groups))
+                .await?;
         }
         self.groups = groups;
         Ok((BackfillReport { refusals, round_trip, ..self.report() }, differences))

@@ -355,3 +355,30 @@ fn failback_that_is_killed_when_kafka_gets_an_acl_or_a_quota_hands_it_over_when_
         });
     }
 }
+
+fn note<'a>(output: &'a desk::Output, code: &str) -> Option<&'a serde_json::Value> {
+    output.json["notes"].as_array()?.iter().find(|note| note["code"] == code)
+}
+
+#[test]
+fn groups_that_keep_their_offsets_in_front_of_exported_records_are_named() {
+    desk::run(Setup::Plain, async |desk| {
+        let kafka = &desk.pair.source;
+        fail_over(desk).await;
+        kafka
+            .write(&TopicPartition::new(TOPIC, 0), BatchBuilder::new(), &[150, 151])
+            .await
+            .unwrap();
+        kafka.commit_for("late", 0, 3).await;
+        kafka.commit_for("past", 0, 4).await;
+        write(&desk.pair.standby, TOPIC, 102).await;
+
+        let mut expected = [GROUP, "late"];
+        expected.sort_unstable();
+        for option in ["--dry-run", "--yes"] {
+            let output = desk.standby(&format!("{FAILBACK} {option}")).await;
+            let readers = note(&output, "groups-read-exported").expect(&output.text);
+            assert_eq!(readers["fields"]["groups"], json!(expected), "{}", output.text);
+        }
+    });
+}

@@ -22,7 +22,7 @@ impl BackfillReport {
         notes.extend(self.restoration_notes());
         notes.extend(partition_notes(&self.partitions));
         notes.extend(topic_notes(&self.topics));
-        notes.extend(group_notes(&self.groups));
+        notes.extend(group_notes(&self.groups, &self.warnings.staying_readers));
         notes.extend(self.warnings.notes.iter().cloned());
         notes
     }
@@ -152,14 +152,18 @@ fn topic_notes(all: &[Rc<TopicPair>]) -> Vec<Note> {
     settings.chain(others.into_iter().flatten()).collect()
 }
 
-fn group_notes(all: &[BackfillGroup]) -> Vec<Note> {
+fn group_notes(all: &[BackfillGroup], staying_readers: &BTreeSet<String>) -> Vec<Note> {
     let groups_where = |applies: fn(&BackfillGroup) -> bool| {
         non_empty(all.iter().filter(|group| applies(group)).map(|group| group.id.clone()))
     };
+    let placed_readers =
+        groups_where(|group| group.placements.values().any(|placement| placement.reads_exported));
+    let mut readers = staying_readers.clone();
+    readers.extend(placed_readers.into_iter().flatten());
+
     let shared = [
         groups_where(|group| group.is_inexact).map(|groups| Note::GroupsMayRepeat { groups }),
-        groups_where(|group| group.placements.values().any(|placement| placement.reads_exported))
-            .map(|groups| Note::GroupsReadExported { groups }),
+        non_empty(readers.into_iter()).map(|groups| Note::GroupsReadExported { groups }),
         groups_where(|group| group.placements.values().any(|placement| placement.skips_exported))
             .map(|groups| Note::GroupsSkipExported { groups }),
         groups_where(BackfillGroup::repeats_stranded)
@@ -259,7 +263,7 @@ mod tests {
             is_inexact: id > 0,
             ..BackfillGroup::default()
         };
-        let notes = group_notes(&(0..8).map(group).collect::<Vec<_>>());
+        let notes = group_notes(&(0..8).map(group).collect::<Vec<_>>(), &BTreeSet::new());
         assert_eq!(notes.iter().map(Note::code).collect::<Vec<_>>(), ["groups-may-repeat"]);
         let fields = json!({"groups": ["1", "2", "3", "4", "5", "6", "7"]});
         assert_eq!(json!(notes[0])["fields"], fields);

@@ -123,6 +123,8 @@ pub struct Warnings {
     pub aborted_transactions: Vec<OpenTransaction>,
     /// The groups and partitions for which the standby is known never to have had an offset.
     pub uncopied_offsets: BTreeSet<(String, TopicPartition)>,
+    /// The groups that keep an offset at the source in front of exported records.
+    pub staying_readers: BTreeSet<String>,
 }
 
 /// Where a partition stands after the run.

@@ -1,6 +1,6 @@
 //! Plans where each group resumes at the source, and commits those offsets there.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use client::admin::group::commits::{Commits, GroupCommit, PendingCommits};
 use protocol::commit_metadata::CommitMove;
@@ -8,6 +8,7 @@ use protocol::ids::TopicPartition;
 
 use super::lost_offsets::GroupsBeyondEnd;
 use super::pending::wait_for_pending_offsets;
+use super::search::find_groups_at_source;
 use super::translate::{ShiftedOffsets, translate};
 use super::{BackfillGroup, Obstacle, source_offset_in};
 use crate::backfill::checkpoint::Checkpoint;
@@ -108,6 +109,39 @@ pub async fn move_groups(
         }
         context.store.save(partitions).await?;
     }
+    Ok(())
+}
+
+/// Notes the groups that keep an offset at the source in front of exported records. `moved` has
+/// the standby's groups, whose placements replace such offsets.
+pub async fn note_staying_readers(
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
+    moved: &[BackfillGroup],
+) -> Result<()> {
+    let exported: Vec<_> = partitions
+        .iter()
+        .filter(|partition| partition.checkpoint.has_exported() && !partition.is_frozen)
+        .collect();
+    if exported.is_empty() {
+        return Ok(());
+    }
+
+    let placed: BTreeSet<_> = moved
+        .iter()
+        .flat_map(|group| group.placements.keys().map(move |id| (&group.id, id)))
+        .collect();
+    let mut readers = BTreeSet::new();
+    for (group, theirs) in Box::pin(find_groups_at_source(context, partitions)).await?.found {
+        let stays_in_front = exported.iter().any(|PartitionPair { id, checkpoint, .. }| {
+            !placed.contains(&(&group.id, id))
+                && source_offset_in(&theirs, id).is_some_and(|at| at < checkpoint.exported_end)
+        });
+        if stays_in_front {
+            readers.insert(group.id);
+        }
+    }
+    context.warnings.borrow_mut().staying_readers = readers;
     Ok(())
 }
 

@@ -82,5 +82,6 @@ async fn move_groups(
         Box::pin(moves::move_groups(context, partitions, &mut groups, groups_beyond_end)).await;
     // Keep the groups even after a failure, so that the report names those that were moved.
     backfill.groups = groups;
-    moved
+    moved?;
+    Box::pin(moves::note_staying_readers(context, partitions, &backfill.groups)).await
 }
