@@ -39,7 +39,7 @@ twice.
 See `heliograph guide failback` and `heliograph guide backfill`.
 
 Exit codes:
-  0  the standby follows Kafka again; also a dry run
+  0  the standby follows Kafka again; also a dry run that is not refused
   1  it failed, or was refused during its steps; it is safe to run it again
   3  it was refused at another time, or not confirmed";
 

@@ -361,11 +361,11 @@ def test_failback_takes_new_topics_home_and_lists_changed_settings(operator, opt
     assert f"they have records: {empty}" in refusal and "--take-along" in refusal
     assert list(operator.states()) == [operator.orders]
     tool(kafka, "kafka-topics", "--delete", "--topic", empty)
-    failback = "failback", "--take-along", unmatched
+    failback = "failback", "--take-along", unmatched, "--differences", "settings=kafka"
     harness.eventually(lambda: operator.run(*failback, "--dry-run"))
     assert new not in tool(kafka, "kafka-topics", "--list")
     before = read(standby, new, 1)
-    done = operator.run(*failback, "--yes", "--differences", "settings=kafka")
+    done = operator.run(*failback, "--yes")
     assert "retention.ms=123456789 on the standby" in done
 
     for topic in new, empty, unmatched:

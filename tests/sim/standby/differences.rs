@@ -231,8 +231,10 @@ fn deleted_group_that_has_gone_on_at_kafka_keeps_its_offset_whatever_the_commits
         kafka.commit(0, 3).await;
         kafka.move_clock(60_000);
 
-        let output = desk.standby(&format!("{FAILBACK} --yes --differences standby")).await;
-        assert_eq!(output.reason(), "differences-stay", "{}", output.text);
+        for option in ["--dry-run", "--yes"] {
+            let output = desk.standby(&format!("{FAILBACK} {option} --differences standby")).await;
+            assert_eq!(output.reason(), "differences-stay", "{}", output.text);
+        }
         assert_eq!(kafka.committed_by(GROUP, 0).await, Some(3));
     });
 }

@@ -27,6 +27,8 @@ pub struct FailbackPlan {
     pub space_needed: Option<u64>,
     /// The refusals that the operator may overrule, each with an answer of its own.
     pub questions: Vec<Blocker>,
+    /// The refusals with which a dry run ends, because differences have no choice that works.
+    pub(super) open_choices: Vec<Blocker>,
     /// Whether applications have written to the source since the failover.
     pub is_source_in_use: bool,
     /// The groups that will be moved, and still have members at the source.

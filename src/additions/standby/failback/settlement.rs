@@ -31,7 +31,7 @@ pub(super) const BEFORE_DRAIN: [ChangeSubject; 2] = [ChangeSubject::Groups, Chan
 const CHANGES_MAX: usize = 500;
 
 /// Shows what clients would notice, also in the `listed` subjects, and returns the refusals for
-/// it. A dry run shows its plan anyway, with the open choices as its questions.
+/// it. A dry run gets those for open choices only after it has shown its plan.
 pub(super) async fn plan<O: Operator>(
     run: &FailbackRun<'_, O>,
     plan: &mut FailbackPlan,
@@ -50,7 +50,7 @@ pub(super) async fn plan<O: Operator>(
 
     let mut blockers = refusals(&run.options.differences, &changes);
     if run.options.is_dry_run {
-        plan.questions.append(&mut blockers);
+        plan.open_choices.append(&mut blockers);
     }
     Box::pin(Handover::of(run, plan, &changes).check_permission(run)).await?;
     blockers.extend(Box::pin(missing_permissions(run, &plan.source, &changes)).await?);

@@ -65,7 +65,7 @@ pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, 
     let open_differences = Box::pin(settlement::plan(run, &mut plan, &LISTED)).await?;
     if plan.is_standby_unused {
         refuse_if_any(open_differences)?;
-        run.confirm(Question::Follow(&plan)).await?;
+        Box::pin(steps::ask(run, &plan, Question::Follow(&plan))).await?;
         return Ok(AfterPlanning::Follow(Following { plan }));
     }
     let blockers = Box::pin(steps::find_blockers(run, &mut plan)).await?;

@@ -100,6 +100,7 @@ pub(super) async fn compare<O: Operator>(
         access: None,
         space_needed: None,
         questions: Vec::new(),
+        open_choices: Vec::new(),
         is_source_in_use: false,
         groups_at_source: Vec::new(),
         topics_with_discards: Vec::new(),
@@ -193,13 +194,24 @@ pub(super) async fn confirm<O: Operator>(
     plan: &FailbackPlan,
 ) -> RunResult<O> {
     run.show(FailbackEvent::TopicsRemain(&run.scope.new_topics.unmatched));
-    run.confirm(Question::Backfill { scope: run.scope, plan }).await?;
+    ask(run, plan, Question::Backfill { scope: run.scope, plan }).await?;
     for (index, question) in plan.questions.iter().enumerate() {
         if !run.operator.overrules(question).await {
             return Err(Error::Blocked(plan.questions[index..].to_vec()));
         }
     }
     Ok(())
+}
+
+/// Shows the plan in a question. A dry run is then refused if the real run would be.
+pub(super) async fn ask<O: Operator>(
+    run: &FailbackRun<'_, O>,
+    plan: &FailbackPlan,
+    question: Question<'_>,
+) -> RunResult<O> {
+    let answer = run.confirm(question).await;
+    refuse_if_any(plan.open_choices.clone())?;
+    answer
 }
 
 /// The staging topics that the run will need, as far as they matter for disk space.
