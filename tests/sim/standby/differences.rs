@@ -249,6 +249,9 @@ fn deleted_group_whose_last_commit_was_never_copied_is_deleted_on_kafka_if_that_
         desk.tool.standby().admin.group(GROUP).call(deletion).await.unwrap();
 
         assert_eq!(open_subjects(desk, "").await, json!(["groups"]));
+        let plan = desk.standby(&format!("{FAILBACK} --dry-run")).await;
+        let sentence = format!("These offsets of the group {GROUP} were deleted on the standby");
+        assert!(plan.says(&sentence), "{}", plan.text);
         desk.confirm(&format!("{FAILBACK} --differences standby")).await;
         assert_eq!(kafka.committed_by(GROUP, 0).await, None);
     });
@@ -381,6 +384,24 @@ fn groups_that_keep_their_offsets_in_front_of_exported_records_are_named() {
             let output = desk.standby(&format!("{FAILBACK} {option}")).await;
             let readers = note(&output, "groups-read-exported").expect(&output.text);
             assert_eq!(readers["fields"]["groups"], json!(expected), "{}", output.text);
+        }
+    });
+}
+
+#[test]
+fn plan_does_not_say_that_a_new_topic_or_a_chosen_setting_stays_on_the_standby() {
+    desk::run(Setup::Plain, async |desk| {
+        let standby = &desk.pair.standby;
+        fail_over(desk).await;
+        standby.create_topic("fresh", 1).await;
+        write(standby, "fresh", 102).await;
+        standby.set(TOPIC_RESOURCE, TOPIC, "retention.ms", "-1").await;
+
+        for (choice, do_settings_stay) in [("kafka", true), ("standby", false)] {
+            let plan = desk.standby(&format!("{FAILBACK} --dry-run --differences {choice}")).await;
+            assert_eq!(plan.json["newTopics"], json!(["fresh"]), "{}", plan.text);
+            assert_eq!(note(&plan, "unmirrored-topics-stay"), None);
+            assert_eq!(note(&plan, "source-settings-apply").is_some(), do_settings_stay);
         }
     });
 }

@@ -31,6 +31,8 @@ pub struct BackfillOptions {
     pub is_forced: bool,
     /// Topics that may stay on the standby although they have changed since the failover.
     pub left_behind: Vec<String>,
+    /// Whether the source's topics will get the standby's settings.
+    pub takes_settings: bool,
     /// Write limit in MB/s, which must not be zero.
     pub rate_mb: Option<u32>,
     /// How long to wait for the source's transactions. It is kept within Kafka's own limits.

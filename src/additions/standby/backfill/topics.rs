@@ -85,6 +85,9 @@ pub async fn open(
         if let Some(shift) = is_named.then_some(Shift::Requested).or(shift) {
             topic.fillers = Fillers::Never(shift);
         }
+        if options.takes_settings {
+            topic.different_settings.clear();
+        }
         let topic = Rc::new(topic);
         partitions.extend(rows.iter().map(|row| PartitionPair::new(row, Rc::clone(&topic))));
     }

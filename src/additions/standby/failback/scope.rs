@@ -22,6 +22,7 @@ use super::losses::{LostTopics, has_lost_tail, topics_with_lost_tail};
 use super::new_topics::{NewTopics, is_only_attached};
 use super::options::{FailbackOptions, Goal};
 use crate::backfill;
+use crate::backfill::differences::ChangeSubject;
 use crate::settings::{EXCLUDE, StoredSettings, exact_pattern};
 
 /// How long to wait for partitions that are comparing their logs, and how often to check.
@@ -332,6 +333,9 @@ impl FailbackScope {
     /// The options of the backfill, once Binding has created the new topics.
     pub(super) fn backfill_options(&self, options: &FailbackOptions) -> backfill::BackfillOptions {
         backfill::BackfillOptions {
+            takes_settings: options.goal == Goal::Mirroring
+                && !options.is_restore
+                && options.differences.takes(ChangeSubject::Settings),
             mirror: options.mirror.clone(),
             topics: Some(TopicSelector::names(self.returning_topics())),
             are_frozen: false,

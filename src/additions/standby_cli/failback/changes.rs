@@ -183,9 +183,9 @@ fn sentence(change: &StandbyDifference) -> String {
         StandbyDifference::Log(LogDifference::Offsets(deleted)) => {
             let offsets = deleted.offsets.iter().map(|(id, offset)| format!("{offset} in {id}"));
             format!(
-                "The group {} {} on the standby. On Kafka, it is at {}.",
+                "These offsets of the group {} {} on the standby, and are still on Kafka: {}.",
                 deleted.group,
-                if deleted.is_certain { "was deleted" } else { "may have been deleted" },
+                if deleted.is_certain { "were deleted" } else { "may have been deleted" },
                 offsets.collect::<Vec<_>>().join(", ")
             )
         }

@@ -41,7 +41,7 @@ pub struct TopicPair {
     /// The limit for a batch's records before compression.
     pub batch_bytes_max: usize,
     pub fillers: Fillers,
-    /// The compared settings that have other values at the source.
+    /// The compared settings that keep other values at the source.
     pub different_settings: Vec<&'static str>,
     /// The oldest timestamp that the source accepted at `opened_at`.
     timestamp_min: i64,

@@ -10,6 +10,7 @@ use protocol::messages::describe_staged_topics_request::QueriedTopic;
 use crate::backfill::differences::{ChangeSubject, LogDifference};
 use crate::backfill::staging::{missing_space, needed_bytes};
 use crate::backfill::{self, Backfill, BackfillReport, topics};
+use crate::codes::FailbackNote;
 use crate::failback::access::{self, MissingAccess};
 use crate::failback::blocker::{self, Blocker};
 use crate::failback::compaction;
@@ -81,7 +82,13 @@ pub(super) async fn compare<O: Operator>(
     }
     let subjects = run.options.differences.relevant(subjects);
     let preview = preview_backfill(run, &source, &backfill_options, &subjects);
-    let (preview, log_differences) = Box::pin(preview).await?;
+    let (mut preview, log_differences) = Box::pin(preview).await?;
+    // The new topics join the mirror only after the preview.
+    preview.warnings.notes.retain_mut(|note| {
+        let FailbackNote::UnmirroredTopicsStay { topics } = note else { return true };
+        topics.retain(|topic| !run.scope.new_topics.returning.contains_key(topic));
+        !topics.is_empty()
+    });
     run.show(FailbackEvent::Previewed(&preview));
     let has_lost_data = source.has_lost_mirrored_topics
         || run.scope.rows.iter().any(|row| row.loss.is_some_and(TopicLoss::is_disaster))
