@@ -405,3 +405,19 @@ fn plan_does_not_say_that_a_new_topic_or_a_chosen_setting_stays_on_the_standby()
         }
     });
 }
+
+#[test]
+fn plan_names_a_topic_that_the_standby_never_got() {
+    desk::run(Setup::Plain, async |desk| {
+        let kafka = &desk.pair.source;
+        fail_over(desk).await;
+        kafka.create_topic("late", 1).await;
+        write(kafka, "late", 150).await;
+        write(&desk.pair.standby, TOPIC, 102).await;
+
+        let output = desk.confirm(FAILBACK).await;
+        assert_eq!(output.json["topicsOnlyOnKafka"], json!(["late"]));
+        assert!(output.says("topics that the standby never got: late."), "{}", output.text);
+        assert_eq!(values(kafka, "late"), [150]);
+    });
+}

@@ -1,12 +1,13 @@
 //! Finds the topics that were created on the standby after a failover, and attaches them to the
-//! mirror. From then on, they are treated like topics that the source has lost.
+//! mirror. From then on, they are treated like topics that the source has lost. Also finds
+//! the topics that are new at the source.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use client::admin::TIMEOUT;
 use client::admin::offsets::topic_names;
 use client::admin::topics::{TopicDescription, find};
+use client::admin::{Admin, TIMEOUT};
 use client::wait::Wait;
 use client::{Error, Result};
 use mirror::MirroringState;
@@ -113,6 +114,35 @@ impl NewTopics {
         }
         Ok(())
     }
+}
+
+/// The topics that the mirror selects at the source, and has never copied. They were created
+/// there just before the failover, or after it.
+pub(super) async fn only_at_source(
+    admin: &MirrorAdmin,
+    source: &Admin,
+    mirror: &str,
+    stopped: &[PartitionRow],
+) -> Result<Vec<String>> {
+    let Some(status) = stopped.first().map(|row| &row.mirror_status) else {
+        return Ok(Vec::new());
+    };
+    let settings = StoredSettings::of(admin, mirror).await?;
+    let mut patterns = settings.list(INCLUDE);
+    patterns.extend_from_slice(&status.stopped_patterns);
+    let included = PatternSet::new(&patterns)?;
+    let excluded = PatternSet::new(&settings.exclusions())?;
+    let on_standby = admin.patient().all_topics().await?;
+
+    let mut topics = source.all_topics().await?;
+    topics.retain(|TopicDescription { name, is_internal, .. }| {
+        !*is_internal
+            && included.matches(name)
+            && !excluded.matches(name)
+            && find(&on_standby, name).is_none()
+            && !status.deleted_copies.contains(name)
+    });
+    Ok(topics.into_iter().map(|topic| topic.name).collect())
 }
 
 /// Whether the partition is stopped without ever having been mirrored or backfilled.

@@ -20,6 +20,8 @@ pub struct FailbackPlan {
     pub creation: Creation,
     /// The topics of the mirror that are copied from their first record.
     pub lost_topics: Vec<String>,
+    /// The source's topics that the standby has never copied. They keep their records.
+    pub topics_only_at_source: Vec<String>,
     pub rebinding: Option<Rebinding>,
     /// Only if the source has lost data.
     pub access: Option<MissingAccess>,

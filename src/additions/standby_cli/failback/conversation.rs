@@ -306,6 +306,7 @@ impl<'a> Conversation<'a> {
             &kafka.servers,
         ));
         dialog.set("newTopics", scope.new_topics.names());
+        dialog.set("topicsOnlyOnKafka", plan.topics_only_at_source.clone());
         self.users_reminder.replace(plan.access.as_ref().and_then(losses::users_reminder));
         changes::show_planned(dialog, plan);
         self.show_reminders(plan);

@@ -33,6 +33,13 @@ pub fn lines(
             plural(preview.records_only_at_source(), "record")
         ));
     }
+    if !plan.topics_only_at_source.is_empty() {
+        lines.push(format!(
+            "- Kafka has topics that the standby never got: {}. Their records stay on Kafka, \
+             where consumers will read them, and are not saved to a file.",
+            some_of(&plan.topics_only_at_source)
+        ));
+    }
     let shifted = preview.partitions.iter().filter(|partition| partition.shift.is_some());
     if shifted.clone().next().is_some() {
         lines.push(format!(

@@ -16,7 +16,7 @@ use crate::failback::phases::catching_up::CatchingUp;
 use crate::failback::phases::following::Following;
 use crate::failback::phases::resuming::Resuming;
 use crate::failback::run::{FailbackRun, RunResult};
-use crate::failback::{settlement, start};
+use crate::failback::{new_topics, settlement, start};
 use crate::usage::{self, Usage};
 
 /// The plan shows these even if they need no choice, because that reads no log.
@@ -68,6 +68,8 @@ pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, 
         Box::pin(steps::ask(run, &plan, Question::Follow(&plan))).await?;
         return Ok(AfterPlanning::Follow(Following { plan }));
     }
+    let uncopied = new_topics::only_at_source(admin, &plan.source, &options.mirror, &scope.rows);
+    plan.topics_only_at_source = Box::pin(uncopied).await?;
     let blockers = Box::pin(steps::find_blockers(run, &mut plan)).await?;
     refuse_if_any(blockers.into_iter().chain(open_differences))?;
     Box::pin(steps::confirm(run, &plan)).await?;

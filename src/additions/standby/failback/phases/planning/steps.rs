@@ -98,6 +98,7 @@ pub(super) async fn compare<O: Operator>(
         preview,
         creation,
         lost_topics: source.lost_topics,
+        topics_only_at_source: Vec::new(),
         rebinding: source.rebinding,
         time_since_failover: time_since_failover(run).filter(|_| !has_lost_data),
         has_lost_data,
