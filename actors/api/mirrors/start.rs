@@ -5,6 +5,7 @@
 //! KIP-1279's own tool does. Its patterns are then stored but not resolved again, and its
 //! partition counts are compared with the source's.
 
+mod deleted_topics;
 mod listing;
 mod permissions;
 mod position;
@@ -282,6 +283,7 @@ async fn prepare(
     let resolve_patterns =
         !request.include_patterns.is_empty() && (request.topics.is_empty() || unresolved);
     let mut refused = Vec::new();
+    let mut deleted = BTreeSet::new();
     if let Some(listing) = list_source(context, &request, resolve_patterns, purpose).await? {
         refused = resolve_names(&mut request.topics, &listing);
         if resolve_patterns {
@@ -292,7 +294,12 @@ async fn prepare(
             // Those that the request names have been refused above.
             refused.extend(hidden.into_iter().filter(|topic| !seen.contains(&topic.name)));
         }
+        deleted = Box::pin(deleted_topics::find(&context.broker.host, &request)).await;
     }
+    request.topics.retain(|topic| !deleted.contains(&topic.topic_name));
+    refused.extend(deleted.intersection(&seen).map(|name| refusal_of_deleted(name)));
+    request.deleted_topics = deleted.into_iter().filter(|name| patterns.matches(name)).collect();
+
     let mut settings = StartSettings::read(context, &request).await?;
     let unreadable: BTreeSet<&str> = settings.refused.iter().map(|result| &*result.name).collect();
     request.topics.retain(|topic| !unreadable.contains(&*topic.topic_name));
@@ -429,6 +436,14 @@ fn add_matching(
             });
         }
     }
+}
+
+fn refusal_of_deleted(name: &str) -> MirrorTopicResult {
+    let message = format!(
+        "the source has only a read-only copy of topic '{name}', which was deleted; to bring it \
+         back, first stop it by its name in the source's mirror"
+    );
+    StartError::new(ErrorCode::UnknownTopicOrPartition, message).result(name.to_owned())
 }
 
 /// Converts an error of the source for the client.

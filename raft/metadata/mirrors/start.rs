@@ -116,6 +116,7 @@ impl MetadataImage {
 
         let mut records = config_changes(ResourceKind::Mirror, &mirror, before, &after);
         records.extend(self.restart_patterns(&mirror, &request.include_patterns));
+        records.extend(self.leave_out_deleted(&mirror, &request.deleted_topics));
         let config = self.mirror_config(&mirror)?;
         let start = StartContext {
             mirror: &mirror,
@@ -170,6 +171,19 @@ impl MetadataImage {
             records.extend(self.redirect_clients(&mirror, RedirectTarget::Source, codes)?);
         }
         Ok(Decision::new(records, response))
+    }
+
+    /// Excludes topics from discovery, like those that were deleted while the mirror had them.
+    fn leave_out_deleted(&self, mirror: &MirrorName, names: &[String]) -> Vec<MetadataRecord> {
+        let listing = Some(Listing::Excluded);
+        names
+            .iter()
+            .filter_map(|name| topic_name(name).ok())
+            .filter(|topic| self.topics.by_name(topic).is_none())
+            .filter(|topic| self.mirrors.listing(mirror, topic) != listing)
+            .map(|topic| MirrorTopicListing { mirror: mirror.clone(), topic, listing })
+            .map(MetadataRecord::MirrorTopicListing)
+            .collect()
     }
 
     /// The mirror's settings with the patterns of a start, if they may be stored.

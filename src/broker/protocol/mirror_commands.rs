@@ -58,6 +58,7 @@ impl PreviewMirrorStartRequest {
             discard_local_records: false,
             copy_starts: self.copy_starts.clone(),
             running_topics: Vec::new(),
+            deleted_topics: Vec::new(),
         }
     }
 }
