@@ -13,6 +13,7 @@ use config::CHECK_EXCLUDE;
 use config::MirrorConfig;
 use config::schema::split_list;
 use mirror::SourceError;
+use mirror::deletion::CLEANUP_POLICY;
 use mirror::likeness::{self, Difference, Direction, Exemption};
 use mirror::patterns::{PatternSet, TopicPatterns};
 use mirror::problem::{Item, Problem, Subject};
@@ -373,6 +374,8 @@ impl Comparer<'_> {
         let found =
             likeness::compare(Direction::ToDestination, &PatternSet::default(), &theirs, &ours);
 
+        let topic = self.image.topics.by_name(name);
+        let was_writable = topic.is_some_and(|topic| topic.was_writable());
         let mut stricter = Vec::new();
         let mut others = Vec::new();
         let mut unsupported = Vec::new();
@@ -382,7 +385,11 @@ impl Comparer<'_> {
             let key = name.0.to_owned();
             let original = original.to_owned();
             if let Some(value) = at_destination {
-                let is_stricter = refuses_more(&key, local, &at_source.effective);
+                // Copying what may be a placeholder would erase the topic's real policy.
+                let may_be_placeholder =
+                    was_writable && key == CLEANUP_POLICY && original.is_empty();
+                let is_stricter =
+                    !may_be_placeholder && refuses_more(&key, local, &at_source.effective);
                 let list = if is_stricter { &mut stricter } else { &mut others };
                 list.push(Item::DifferentSetting { key, local: value.to_owned(), original });
             } else if exemption != Some(Exemption::Defaults) && key != OLD_TIMESTAMP_LIMIT {
@@ -391,8 +398,7 @@ impl Comparer<'_> {
         }
         others.append(&mut unsupported);
 
-        let is_read_only =
-            self.image.topics.by_name(name).is_some_and(|topic| topic.is_read_only());
+        let is_read_only = topic.is_some_and(|topic| topic.is_read_only());
         TopicSettings {
             has_lower_min_isr: min_isr(local) < min_isr(&at_source.effective),
             is_unknown: at_source.is_unknown(),
