@@ -93,7 +93,7 @@ pub(crate) fn ways_out(Clusters { source, .. }: Clusters) -> [String; 4] {
     [
         format!("  --discard-local-records --export FILE  start, and save those {source} lacks"),
         "  --discard-local-records                start, and discard them".to_owned(),
-        format!("  heliograph standby failback            copy the new records to {source}"),
+        format!("  heliograph standby failback            copy new records, if any, to {source}"),
         "  --stop                                 make a FAILED topic writable again".to_owned(),
     ]
 }

@@ -170,9 +170,6 @@ fn check_unused(action: ActionName, arguments: &Arguments) -> Result<(), UsageEr
     {
         return refuse("--timeout must be longer than --quiet-period (at least 1s by default)");
     }
-    if arguments.dry_run && arguments.drain {
-        return refuse("--dry-run does not wait, so it cannot be combined with --drain");
-    }
     if arguments.dry_run && arguments.wait {
         return refuse("--dry-run changes nothing, so there is nothing to --wait for");
     }
@@ -421,7 +418,6 @@ mod tests {
         assert!(stop("--timeout 5s").ends_with("only valid with --drain"));
         assert!(stop("--deletions keep").ends_with("only valid with --drain"));
         assert!(stop("--drain --timeout 5s --quiet-period 1m").contains("must be longer"));
-        assert!(stop("--drain --dry-run").contains("cannot be combined"));
         assert_eq!(with("--create --mirror m --mirror-config f --topics t"), topics);
         assert!(with("--list --mirror m").starts_with("--mirror is not valid with --list"));
         let config = "--mirror-config is only valid with --create and --verify";
@@ -462,6 +458,13 @@ mod tests {
         assert!(refusal(&start(" --dry-run --wait")).contains("nothing to --wait for"));
         let stop = "--bootstrap-server a:1 --stop --mirror m --topics t --dry-run --wait";
         assert!(refusal(stop).contains("nothing to --wait for"));
+    }
+
+    #[test]
+    fn dry_run_can_be_added_to_a_drain() {
+        let line = "--bootstrap-server a:1 --stop --mirror m --topics t --drain --dry-run";
+        let action = plan(&parse(line)).unwrap().action;
+        assert!(matches!(action, MirrorsAction::Stop { mode: StopMode::DryRun, .. }));
     }
 
     #[test]
