@@ -35,7 +35,7 @@ use super::outcome::{OperationError, TopicsOutcome, succeeded};
 use super::request::TopicRequest;
 use super::rows::PartitionRow;
 use super::wait::{self, WaitError, WaitOptions, WaitStatus};
-use crate::check::{self, Readiness};
+use crate::check::{self, Finding, Readiness};
 
 /// The shortest time that a drain waits for more activity, unless the caller chooses one.
 pub const QUIET_PERIOD_MIN: Duration = Duration::from_secs(1);
@@ -57,6 +57,8 @@ pub struct Stopped {
     pub readiness: Option<Readiness>,
     /// Why a preview has no `readiness`.
     pub check_error: Option<Error>,
+    /// What the last check has found in the way of applications, if the caller has added that.
+    pub obstacles: Vec<Finding>,
 }
 
 /// Stops topics at once, whether or not the source is alive.

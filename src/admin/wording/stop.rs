@@ -27,7 +27,7 @@ pub fn opening(stopped: &Stopped, verbosity: Verbosity) -> Vec<String> {
     };
     let advice = if !stopped.outcome.failures.is_empty() {
         "Read the errors below before you move applications to the destination."
-    } else if report.may_reuse_offsets() {
+    } else if report.may_reuse_offsets() || !stopped.obstacles.is_empty() {
         "Act on the notes below, and then move your applications to the destination."
     } else {
         "You can move your applications to the destination."

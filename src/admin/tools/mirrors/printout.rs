@@ -77,11 +77,22 @@ impl Messages {
 
     pub fn add(&mut self, notices: impl IntoIterator<Item = Notice>) {
         for notice in notices {
-            for line in wording::line::printed(std::slice::from_ref(&notice), Clusters::MIRROR) {
-                self.push(line, of_notice(&notice));
-            }
-            self.json.push(json!(notice));
+            self.add_notice(&notice, of_notice(&notice));
         }
+    }
+
+    /// Adds notices that are printed without `--verbose`, whatever their usual importance.
+    pub fn add_warnings(&mut self, notices: impl IntoIterator<Item = Notice>) {
+        for notice in notices {
+            self.add_notice(&notice, Importance::Warning);
+        }
+    }
+
+    fn add_notice(&mut self, notice: &Notice, importance: Importance) {
+        for line in wording::line::printed(std::slice::from_ref(notice), Clusters::MIRROR) {
+            self.push(line, importance);
+        }
+        self.json.push(json!(notice));
     }
 
     /// Adds lines that have no [`Notice`] code, such as the errors of lower layers.

@@ -7,6 +7,7 @@ use anyhow::Result;
 use mirror::patterns::is_everything;
 use mirror::problem::Problem;
 use operations::admin::MirrorAdmin;
+use operations::check::{Finding, Severity};
 use operations::note::Mode;
 use operations::notice::Notice;
 use operations::outcome::OperationError;
@@ -14,7 +15,7 @@ use operations::request::TopicRequest;
 use operations::stop::drain::DrainProgress;
 use operations::stop::report::StopSummary;
 use operations::stop::{self, Stopped};
-use wording::check::further_warnings;
+use wording::check::{further_warnings, is_lasting_obstacle};
 use wording::importance::Verbosity;
 
 use super::arguments::Arguments;
@@ -62,7 +63,7 @@ pub(super) async fn run(
         notes.add([Notice::SelectionEmpty { mirror: request.mirror.to_owned() }]);
     }
     if mode != StopMode::DryRun {
-        Box::pin(add_warnings(admin, &stopped, mode, &mut notes)).await;
+        Box::pin(add_warnings(admin, &mut stopped, mode, &mut notes)).await;
     }
     if is_json {
         notes.add(stopped.report.iter().flat_map(wording::report::details));
@@ -124,7 +125,7 @@ fn has_losses(report: &StopSummary) -> bool {
 /// Adds the warning that the source is alive, and the warnings that only the mirror's check has.
 async fn add_warnings(
     admin: &MirrorAdmin,
-    stopped: &Stopped,
+    stopped: &mut Stopped,
     mode: StopMode,
     notes: &mut Messages,
 ) {
@@ -135,7 +136,14 @@ async fn add_warnings(
         notes.add([Notice::SourceLeftRunning]);
     }
     let rows = &report.description.rows;
-    let findings = findings::read(admin, rows, notes).await;
+    let mut findings = findings::read(admin, rows, notes).await;
+    let is_obstacle = |finding: &mut Finding| {
+        finding.severity == Severity::Blocker && is_lasting_obstacle(finding)
+    };
+    stopped.obstacles = findings.extract_if(.., is_obstacle).collect();
+    let obstacles = stopped.obstacles.iter().cloned();
+    notes.add_warnings(obstacles.map(|finding| Notice::CheckBlocker { finding: finding.into() }));
+
     // Leaving groups out is harmless while a mirror runs. After a stop, they have no offsets.
     let left_out = findings.iter().filter(|finding| finding.problem == Problem::GroupsLeftOut);
     notes.add_uncoded(left_out.map(|finding| format!("Warning: {finding}")));
