@@ -29,6 +29,7 @@ pub mod source;
 mod source_status;
 pub mod syncs;
 pub mod unmatched;
+pub mod unstarted;
 
 use client::Result;
 

@@ -59,6 +59,7 @@ codes! {
         WouldSavePatterns { mirror: String } = "would-save-patterns",
         WouldFollowDeletions = "would-follow-deletions",
         SizesUnknown = "sizes-unknown",
+        TopicsOnlyAtDestination { topics: Vec<String> } = "topics-only-at-destination",
 
         // Stops and drains.
         PatternsRemoved { patterns: List<String>, preview: bool } = "patterns-removed",

@@ -86,6 +86,7 @@ impl Problem {
             let needed = match place {
                 (_, "group" | "groups") | ("group", "name") => Permission::DescribeGroup(name),
                 ("new-topics" | "new-topic-names-taken" | "deleted-copies-left-out", "topics")
+                | ("topics-not-started", "topics")
                 | ("topic-in-mirror", "topic") => Permission::DescribeTopic(name),
                 // The item is a topic or a group, and the message may name others too.
                 ("item-refused", "item") if is_allowed(Permission::DescribeGroup(name)) => {

@@ -12,7 +12,7 @@ use operations::notice::Notice;
 use operations::request::{LocalRecordsPolicy, TopicRequest};
 use operations::rewinds;
 use operations::start::{is_blocked, notes};
-use operations::unmatched;
+use operations::{unmatched, unstarted};
 use serde_json::{Value, json};
 use wording::start::{losses, lost_progress};
 
@@ -51,6 +51,7 @@ pub(super) async fn start(
     printout.notes.add(wording::notes::notices(&notes, Mode::Preview));
     if !existing.is_empty() {
         printout.notes.add([Notice::WouldFollowDeletions]);
+        printout.notes.add(Box::pin(unstarted::notice(admin, request, &names)).await);
     }
     if is_blocked(&previews, policy) {
         printout.output.clear();

@@ -8,6 +8,7 @@ use operations::admin::MirrorAdmin;
 use operations::export::file::ExportFile;
 use operations::export::{self, ExportEvent};
 use operations::request::TopicRequest;
+use operations::unstarted;
 use wording::importance::Verbosity;
 
 use super::printout::Printout;
@@ -32,6 +33,11 @@ pub(super) async fn start(
         printout.output.insert_str(0, &saved_line(export.saved.records, path));
         printout.notes.add_uncoded(notes(&export));
         printout.failures.add_uncoded(failures(&export));
+    }
+    if printout.failures.is_empty() {
+        let started: Vec<_> = printout.started.iter().map(String::as_str).collect();
+        let passed_over = Box::pin(unstarted::notice(admin, request, &started)).await;
+        printout.notes.add(passed_over);
     }
     Ok(printout)
 }

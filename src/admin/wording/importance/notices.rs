@@ -85,6 +85,7 @@ pub fn of_notice(notice: &Notice) -> Importance {
         | Notice::WouldNotChange { .. }
         | Notice::WouldSavePatterns { .. }
         | Notice::WouldFollowDeletions
+        | Notice::TopicsOnlyAtDestination { .. }
         | Notice::SourceAhead { .. }
         | Notice::SourceUnavailable
         | Notice::StopPending { .. }

@@ -201,6 +201,7 @@ pub fn of_problem(problem: &Problem) -> Importance {
         | Problem::NewTopicsInOtherMirrors { .. }
         | Problem::NewTopicNamesTaken { .. }
         | Problem::DeletedCopiesLeftOut { .. }
+        | Problem::TopicsNotStarted { .. }
         | Problem::SurvivorLeads { .. }
         | Problem::CopyDamaged { .. }
         | Problem::OlderRecordsKept

@@ -130,6 +130,7 @@ codes! {
         NewTopicsInOtherMirrors { topics: List<Item> } = "new-topics-in-other-mirrors",
         NewTopicNamesTaken { topics: List<String> } = "new-topic-names-taken",
         DeletedCopiesLeftOut { topics: List<String> } = "deleted-copies-left-out",
+        TopicsNotStarted { topics: List<String> } = "topics-not-started",
         NewPartitions { topics: List<Item> } = "new-partitions",
         TopicsAffected { cause: Box<Problem> } = "topics-affected",
         MoreTopicProblems { count: usize } = "more-topic-problems",
