@@ -3,6 +3,7 @@
 //! accident, and a source that has lost its offsets looks as if its groups were deleted.
 
 mod remaining;
+mod uncopied;
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use mirror::patterns::PatternSet;
 use mirror::problem::Problem;
 use protocol::ids::{TopicId, TopicName};
 use protocol::messages::check_mirror_source_request::SourceCheck;
-use protocol::messages::check_mirror_source_response::WaitingDeletion;
+use protocol::messages::check_mirror_source_response::{UnmirroredTopic, WaitingDeletion};
 use raft::ResourceKind;
 
 use super::context::MirrorContext;
@@ -28,6 +29,7 @@ type Selection<'a> = &'a (dyn Fn(&str) -> bool + Sync);
 pub(crate) async fn find(
     context: &MirrorContext,
     check: &SourceCheck,
+    unmirrored: &[UnmirroredTopic],
 ) -> Result<Vec<WaitingDeletion>, Error> {
     let patterns = PatternSet::new(&check.patterns)?;
     let is_named = |name: &str| check.topics.iter().any(|topic| topic == name);
@@ -65,6 +67,8 @@ pub(crate) async fn find(
         }
     }
     deletions.extend(Box::pin(remaining::find(context, &is_selected, &read)).await?);
+    deletions.extend(uncopied::stricter_settings(context, &is_selected)?);
+    deletions.extend(Box::pin(uncopied::topics(context, &is_selected, unmirrored)).await?);
     Ok(deletions)
 }
 

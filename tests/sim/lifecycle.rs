@@ -12,6 +12,7 @@ mod command_line;
 mod coverage;
 mod drains;
 mod elections;
+mod failbacks;
 mod generator;
 mod ledger;
 mod names;

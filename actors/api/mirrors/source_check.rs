@@ -217,7 +217,9 @@ async fn query_source(
             shared: Arc::clone(mirror.shared()),
             client: checker.client,
         };
-        match timeout_at(deadline, Box::pin(deletions::find(&context, check))).await {
+        let finding = Box::pin(deletions::find(&context, check, &status.unmirrored_topics));
+        let found = timeout_at(deadline, finding).await;
+        match found {
             Ok(Ok(found)) => status.deletions = found,
             Ok(Err(error)) => status.errors.push(error.problem().encode()),
             Err(_) => status.errors.push(Problem::SourceTimedOut.encode()),

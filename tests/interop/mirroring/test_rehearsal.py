@@ -79,7 +79,7 @@ def test_kafka_mirrors_fails_over_and_back_between_two_heliographs(tmp_path):
         reader.run("echo late | produce $source")
         reader.expect(preview, "Created mirror back", r"(?s)1 record .*Nothing would be started")
         reader.expect("back --start --topics orders", "Nothing was started", "--export FILE")
-        reader.expect(discard, "Saved 1 record to late.jsonl", CAUGHT_UP)
+        reader.expect(discard, r"Saved 1 record to late-\d+\.jsonl", CAUGHT_UP)
         reader.expect("back --verify --complete --mirror-config back.properties",
                       r"orders 0 +EQUAL +0-1500 +- +0\n")
         reader.expect(drain, "Stopped mirroring for 1 topic", "No record is missing")
@@ -88,7 +88,8 @@ def test_kafka_mirrors_fails_over_and_back_between_two_heliographs(tmp_path):
         reader.expect(move, "Stopped mirroring for 1 topic", "No record is missing")
         reader.expect(stay, "Deleted mirror main")
 
-        saved = json.loads((tmp_path / "late.jsonl").read_text())
+        [export] = tmp_path.glob("late-*.jsonl")
+        saved = json.loads(export.read_text())
         assert base64.b64decode(saved["value"]) == b"late"
         for cluster in (source, reader.standby):
             found = load.read_all(cluster, "orders", 1)

@@ -56,6 +56,10 @@ impl Coverage {
         }
     }
 
+    pub fn has_code(&self, code: &str) -> bool {
+        self.codes.contains(code)
+    }
+
     pub fn merge(&mut self, mut other: Coverage) {
         self.steps.append(&mut other.steps);
         self.states.append(&mut other.states);

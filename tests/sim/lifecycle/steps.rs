@@ -92,6 +92,8 @@ steps! {
     "set" => Set(cluster: Cluster, topic: Topic, key: String, value: String),
     "create-topic" => CreateTopic(cluster: Cluster, topic: Topic),
     "delete-topic" => DeleteTopic(cluster: Cluster, topic: Topic),
+    /// Raises the number of partitions. No application uses the new ones.
+    "grow-topic" => GrowTopic(cluster: Cluster, topic: Topic, count: i32),
     /// Deletes all but this many offsets.
     "delete-records" => DeleteRecords(cluster: Cluster, partition: Partition, kept: i64),
     /// Sets a group this many offsets before the log's end, or to its start.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use mirror::MirroringState::{Failed, Mirroring, Paused, Pausing};
+use mirror::MirroringState::{Failed, Mirroring, Paused, Pausing, Stopped};
 use mirror::problem::Problem;
 use tokio::time::Instant;
 
@@ -182,9 +182,12 @@ fn awaits_repair_on_b(problem: &Problem, rest: &Rest<'_>, ledger: &Ledger) -> bo
 
 /// READY must not leave out a topic that the mirror's patterns select.
 fn check_topics(cluster: Cluster, rest: &Rest<'_>, ledger: &Ledger) -> Option<Violation> {
-    let (missing, _) = rest.view.on(cluster.source()).find(|(partition, _)| {
-        // An operator who deletes a copy has chosen to do without it.
-        let is_dropped = ledger.deleted_topics.contains(&(cluster, partition.topic()));
+    let (missing, _) = rest.view.on(cluster.source()).find(|(partition, original)| {
+        // An operator who deletes a copy has chosen to do without it. And a start leaves out the
+        // source's own copy of a deleted topic.
+        let was_deleted = |cluster| ledger.deleted_topics.contains(&(cluster, partition.topic()));
+        let is_dropped = was_deleted(cluster)
+            || (original.is_copy() && original.has_loss && was_deleted(cluster.source().source()));
         rest.view.selects_topic(cluster, *partition)
             && rest.view.get(cluster, *partition).is_none()
             && !is_dropped
@@ -222,13 +225,16 @@ fn meets_revived_member(cluster: Cluster, result: &CommandResult, ledger: &Ledge
 /// deleted it.
 fn has_leftovers(cluster: Cluster, view: &Observation, ledger: &Ledger) -> bool {
     let copies_acls = view.copies_acls(cluster) || view.copies_acls(cluster.source());
-    view.on(cluster).any(|(partition, _)| {
+    view.on(cluster).any(|(partition, own)| {
         let original = view.get(cluster.source(), partition);
+        // The verdict only warns of a topic that has failed over and is not mirrored back.
+        let stays_away = own.is_writable() && original.is_some_and(|other| other.is(Stopped));
         let returns = ledger.was_writable.contains(&(cluster, partition));
         let was_deleted = ledger.deleted_topics.contains(&(cluster.source(), partition.topic()));
         (returns && copies_acls && !ledger.has_own_acls.is_empty())
             || (returns && was_deleted && original.is_none())
             || original.is_some_and(PartitionView::lacks_policy)
+            || stays_away
     })
 }
 

@@ -3,6 +3,7 @@
 use client::admin::acls::{ANY, Acl, AclOperation};
 use client::admin::configs::{MIRROR, SettingsResource};
 use client::admin::topics::new_topic;
+use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use protocol::messages::create_topics_request::CreatableReplicaAssignment;
 use protocol::messages::delete_acls_request::DeleteAclsFilter;
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -31,6 +32,12 @@ pub async fn take(venue: &Venue, step: &HistoryStep) -> Option<client::Result<()
         HistoryStep::CreateTopic(_, topic) => create_topic(venue, *topic).await,
         HistoryStep::DeleteTopic(_, topic) => {
             let results = venue.admin.delete_topics(&[topic.to_string()]).await;
+            results.and_then(|results| results.into_iter().collect())
+        }
+        HistoryStep::GrowTopic(_, topic, count) => {
+            let name = topic.to_string();
+            let grown = CreatePartitionsTopic { name, count: *count, assignments: None };
+            let results = venue.admin.grow_topics(vec![grown]).await;
             results.and_then(|results| results.into_iter().collect())
         }
         HistoryStep::DeleteRecords(_, partition, kept) => {
