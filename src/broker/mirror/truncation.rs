@@ -86,13 +86,15 @@ impl CommonPrefix {
 }
 
 /// What the most recent stop says about the common prefix, and the newest leader epoch that it
-/// can contain; with `NONE`, there is nothing to compare.
+/// can contain; with `NONE`, there is nothing to compare. `has_stored_stop` says that the
+/// partition's row has a stop, which a controller that was restored from a backup may lack.
 ///
 /// Returns `None` if the log has records but its topic was never mirrored, in either direction.
 #[must_use]
 pub fn limit(
     log: &LogFacts,
     record: &ControllerRecord,
+    has_stored_stop: bool,
     source: &SourceFacts,
 ) -> Option<(CommonPrefix, LeaderEpoch)> {
     let (prefix, epoch) = match source.last_stop {
@@ -113,7 +115,9 @@ pub fn limit(
             };
             (prefix, record.last_mirror_epoch)
         }
-        _ if log.is_empty() => (CommonPrefix::at_most(log.end), log.newest_epoch),
+        _ if log.is_empty() || (record.mirrored_before && has_stored_stop) => {
+            (CommonPrefix::at_most(log.end), log.newest_epoch)
+        }
         // A copy that was never stopped has lost its stored state. It has no local records, even
         // if the source has deleted all that could show that.
         _ if record.mirrored_before => (CommonPrefix::proven(log.end), log.newest_epoch),

@@ -246,7 +246,9 @@ fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Transit
     let limit = if context.row.has_diverged {
         Some(truncation::limit_of_copy(&log, &facts))
     } else {
-        truncation::limit(&log, &failback::with_implied_stop(context.lead.record), &facts)
+        let record = failback::with_implied_stop(context.lead.record);
+        let has_stored_stop = context.row.last_mirror_epoch != LeaderEpoch::NONE;
+        truncation::limit(&log, &record, has_stored_stop, &facts)
     };
 
     match limit {
