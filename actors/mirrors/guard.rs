@@ -167,8 +167,10 @@ impl<'a> OffsetGuard<'a> {
                     })
                 }
                 Some(at_destination) if commit.offset == *at_destination => {
+                    let confirms =
+                        !shares.contains(group) && stored.awaits_confirmation(group, *id, commit);
                     // A group that has moved here may have finished more than at the source.
-                    !stored.has(group, *id, commit)
+                    (confirms || !stored.has(group, *id, commit))
                         && (stored.is_guarded
                             || !origins.has_local_progress(group, *id)
                             || changes.may_rewind(*id, group, commit))

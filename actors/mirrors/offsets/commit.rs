@@ -279,7 +279,7 @@ fn commit_request(
             && stored.offsets[group]
                 .get(id)
                 .is_some_and(|known| (at_destination.offset..=commit.offset).contains(known));
-        if is_ahead_of_copy || stored.has(group, *id, commit) {
+        if is_ahead_of_copy || !stored.needs(group, *id, commit) {
             continue;
         }
         topics.entry(id.topic_id).or_default().push(OffsetCommitRequestPartition {

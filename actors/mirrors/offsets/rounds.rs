@@ -140,7 +140,7 @@ pub fn hold_back(
             }
             if let Some(released) = release.offset(group, *id) {
                 found.clone_from(released);
-                return at_destination <= Some(found.offset) && !stored.has(group, *id, found);
+                return at_destination <= Some(found.offset) && stored.needs(group, *id, found);
             }
             let start = release.log_starts.get(id).map_or(locate::START, |start| start.0);
             if at_destination.or(fallback).is_none_or(|offset| offset <= start)

@@ -110,6 +110,33 @@ impl StoredOffsets {
             && !self.must_be_replaced(group, id)
     }
 
+    /// Whether writing this commit would change anything.
+    pub(in crate::mirrors) fn needs(
+        &self,
+        group: &str,
+        id: TopicIdPartition,
+        commit: &SourceOffset,
+    ) -> bool {
+        !self.has(group, id, commit) || self.awaits_confirmation(group, id, commit)
+    }
+
+    /// Whether a swapped offset still counts as progress that the source may lack, although the
+    /// source has reached it. Copying it once more ends that, so that later resets are followed.
+    pub(in crate::mirrors) fn awaits_confirmation(
+        &self,
+        group: &str,
+        id: TopicIdPartition,
+        commit: &SourceOffset,
+    ) -> bool {
+        self.origins.get(group, id).is_some_and(|origin| {
+            // A coordinator skips a copy that only repeats a transaction's offset.
+            origin.is_swapped
+                && origin.may_be_raised
+                && origin.is_copy()
+                && origin.transaction_offset < commit.offset
+        })
+    }
+
     /// Whether a client has committed an offset that the source owns. That was before the mirror
     /// started or the group was returned, or while the source was silent.
     pub(in crate::mirrors) fn must_be_replaced(&self, group: &str, id: TopicIdPartition) -> bool {
