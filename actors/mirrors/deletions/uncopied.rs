@@ -85,16 +85,17 @@ fn is_in_another_mirror(context: &MirrorContext, name: &str) -> bool {
         && listed.is_some_and(|listed| image.may_be_same_topic(topic.id, listed.topic_id))
 }
 
-/// Whether a topic that was stopped here is writable at the source, and has grown there since. Its
-/// stop is then that of an earlier failback.
+/// Whether the source has stopped a topic after its stop here, and has records that it lacks. The
+/// stop here is then that of an earlier failback.
 fn has_left_again(topic: &TopicImage, at_source: &DescribedMirrorTopic) -> bool {
-    let mirrored_end = |index| {
+    let last_stop = |index| {
         let stop = topic.partitions.get(&PartitionIndex(index))?.stop.last()?;
-        Some(stop.last_mirrored_offset.0.saturating_add(1).max(0))
+        Some((stop.leader_epoch.0, stop.last_mirrored_offset.0.saturating_add(1).max(0)))
     };
     !loops::is_active(at_source)
         && at_source.partitions.iter().any(|partition| {
-            partition.destination_offset > mirrored_end(partition.partition_index).unwrap_or(0)
+            let (epoch, mirrored_end) = last_stop(partition.partition_index).unwrap_or((-1, 0));
+            partition.stop_leader_epoch > epoch && partition.destination_offset > mirrored_end
         })
 }
 

@@ -73,6 +73,18 @@ fn drain_does_not_ask_about_topics_that_have_moved_or_never_left() {
 }
 
 #[test]
+fn drain_does_not_ask_about_a_topic_that_was_stopped_with_lag_after_a_round_trip() {
+    let (view, history) = run(&format!(
+        "{STANDBY}; {FAIL_OVER}; {CREATE}; {}; cut B; write A orders-0 2
+        run B kafka-mirrors --stop --topics orders --wait; configure B mirror.topics.exclude other
+        reconnect; check; run B {DRAIN} --json",
+        fail_back()
+    ));
+    assert!(!history.coverage.has_code("topics-not-started"));
+    assert!(is_writable(&view, B, Partition::Payments), "{view}");
+}
+
+#[test]
 fn failback_leaves_deleted_topics_and_records_deleted() {
     let deletions = "delete-records A orders-0 1; delete-topic A payments; wait 40000";
     let back = fail_back();
