@@ -157,7 +157,7 @@ fn add_selections(context: &RequestContext, mirror: &mut detailed::DescribedMirr
         }
     };
     let name = &mirror.mirror_name;
-    mirror.acl_rules = shown(image.acl_rules(name), Operation::Describe, "*");
+    mirror.acl_rules = Some(shown(image.acl_rules(name), Operation::Describe, "*"));
     mirror.quota_patterns = shown(image.quota_patterns(name), Operation::DescribeConfigs, ".*");
 }
 

@@ -78,6 +78,11 @@ pub(super) async fn find(
 
     let mut found = vec![drained.deleted_topics(is_selected)?];
     found.extend(drained.hidden_mirrors()?);
+    for subject in unreported(drained.forward_mirrors(), context.host.config.authorizer.is_some())
+    {
+        let cause = Problem::other("the source's release does not say what its mirror has copied");
+        found.extend(drained.unknown(subject, cause));
+    }
     if !source::excludes_all_settings(image, mirror) {
         found.extend(drained.conclude(Subject::Settings, Box::pin(drained.settings(read)).await)?);
     }
@@ -128,7 +133,7 @@ impl DrainedTopics<'_> {
     }
 
     fn forward_acl_rules(&self) -> Vec<&[String]> {
-        let rules = self.forward_mirrors().iter().map(|mirror| mirror.acl_rules.as_slice());
+        let rules = self.forward_mirrors().iter().filter_map(|mirror| mirror.acl_rules.as_deref());
         rules.filter(|rules| !rules.is_empty()).collect()
     }
 
@@ -367,6 +372,15 @@ impl DrainedTopics<'_> {
     }
 }
 
+/// The subjects that cannot be compared, because an older release describes the `forward` mirrors.
+fn unreported(forward: &[DescribedMirror], has_authorizer: bool) -> Vec<Subject> {
+    if forward.iter().all(|mirror| mirror.acl_rules.is_some()) {
+        return Vec::new();
+    }
+    let acls = has_authorizer.then_some(Subject::Acls);
+    [Subject::Topics, Subject::Quotas].into_iter().chain(acls).collect()
+}
+
 /// Includes the ACLs on mirrors, which show who the source's operators are.
 fn acl_names(response: &DescribeAclsResponse) -> Vec<AclName<'_>> {
     let mut names = Vec::new();
@@ -399,4 +413,20 @@ fn describe_quotas<'a>(all: &'a Quotas, copies: &Quotas) -> Description<QuotaNam
         (QuotaName { entity: &name.0, key: &name.1 }, Entry { value: *value, origin })
     });
     entries.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mirror_that_reports_no_selection_differs_from_one_that_selects_nothing() {
+        let older = [DescribedMirror::default()];
+        let empty =
+            [DescribedMirror { acl_rules: Some(Vec::new()), ..DescribedMirror::default() }];
+
+        assert_eq!(unreported(&older, true), [Subject::Topics, Subject::Quotas, Subject::Acls]);
+        assert_eq!(unreported(&older, false), [Subject::Topics, Subject::Quotas]);
+        assert!(unreported(&empty, true).is_empty());
+    }
 }
