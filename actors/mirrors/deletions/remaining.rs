@@ -158,6 +158,7 @@ impl DrainedTopics<'_> {
     }
 
     /// The topics that are still writable here, although the source has deleted its copies.
+    /// Nothing shows whether that was before or after the failover.
     fn deleted_topics(
         &self,
         is_selected: &(dyn Fn(&str) -> bool + Sync),

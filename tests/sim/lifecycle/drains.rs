@@ -78,6 +78,14 @@ fn drain_back_asks_about_a_topic_that_was_deleted_during_the_outage() {
 }
 
 #[test]
+fn drain_back_does_not_ask_about_a_deleted_copy_once_its_topic_is_excluded() {
+    let history = format!(
+        "{FAILOVER}; delete-topic B table; {MIRROR_BACK}; configure A mirror.topics.exclude table"
+    );
+    assert!(orders_after_drain(&history, Cluster::A, "").is_writable());
+}
+
+#[test]
 fn drain_back_does_not_ask_once_the_changes_are_repeated_on_the_source() {
     let history = format!(
         "{FAILOVER}; revoke B bob orders; delete-topic B table; {MIRROR_BACK}
