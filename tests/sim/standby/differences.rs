@@ -329,10 +329,13 @@ fn acl_and_quota_that_were_taken_to_kafka_follow_kafka_unlike_an_acl_granted_on_
 }
 
 #[test]
-fn failback_that_is_killed_when_kafka_gets_an_acl_or_a_quota_hands_it_over_when_repeated() {
+fn failback_that_is_killed_when_kafka_gets_an_acl_or_a_quota_names_what_it_has_not_handed_over() {
     for topics in [format!("{TOPIC},{OTHER_TOPIC}"), TOPIC.to_owned()] {
         desk::run(Setup::Secured, async |desk| {
             admit_alice_during_an_outage(desk, &topics).await;
+            let bob = reading_group("bob");
+            desk.on_standby(&format!("kafka-acls --add {bob}")).await;
+            desk.on_kafka(&format!("kafka-acls --add {bob}")).await;
             let failback = format!("{FAILBACK} --differences standby");
             let confirmed = format!("{failback} --yes");
             let kafka = &desk.pair.source.brokers()[0].host;
@@ -355,8 +358,15 @@ fn failback_that_is_killed_when_kafka_gets_an_acl_or_a_quota_hands_it_over_when_
                 assert!(has_acl_on_standby(desk, "User:alice").await);
             }
 
-            desk.confirm(&failback).await;
-            assert_alice_follows_kafka(desk).await;
+            let named = desk.confirm(&failback).await.json["notFollowing"].to_string();
+            let standby = desk.tool.standby().admin;
+            let acls = standby.copied_acls(MIRROR).await.unwrap();
+            let is_copy = |user: &str| acls.iter().any(|acl| acl.principal == user);
+            let is_quota_copy = !standby.copied_quotas(MIRROR).await.unwrap().is_empty();
+            assert!(!is_copy("User:bob") && named.contains("User:bob"), "{named}");
+            assert_ne!(is_copy("User:alice"), named.contains("User:alice"), "{named}");
+            assert_ne!(is_quota_copy, named.contains("_rate"), "{named}");
+            assert!(is_copy("User:alice") || topics == TOPIC);
         });
     }
 }

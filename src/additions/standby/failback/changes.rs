@@ -45,9 +45,9 @@ pub struct Changes {
     pub subjects: Vec<ChangeSubject>,
     /// The subjects that the mirror copies, and that the operator's logins may not compare.
     pub(super) hidden: BTreeSet<ChangeSubject>,
-    /// The standby's own ACLs and quotas that an earlier run may have taken to the source. They no
-    /// longer differ.
-    pub(super) perhaps_taken: Vec<StandbyDifference>,
+    /// The standby's own ACLs and quotas that the source has too. Nothing shows whether an
+    /// operator or an interrupted run has put them there.
+    pub(super) own_on_both: Vec<StandbyDifference>,
 }
 
 /// One way in which the standby differs from the source.
@@ -132,7 +132,7 @@ impl Changes {
         };
         self.to_choose.extend(found.to_choose.into_iter().filter(stays));
         self.others.extend(found.others.into_iter().filter(stays));
-        self.perhaps_taken.extend(found.perhaps_taken);
+        self.own_on_both.extend(found.own_on_both);
     }
 
     fn account_for(&mut self, denials: SourceDenials) {
@@ -256,7 +256,7 @@ impl Clusters<'_> {
 
         let none = BTreeSet::new();
         let takeable = acl_changes(&on_standby, &none, &copied, own_principal, scope()).to_choose;
-        changes.perhaps_taken.extend(takeable.into_iter().filter(|difference| {
+        changes.own_on_both.extend(takeable.into_iter().filter(|difference| {
             matches!(difference, StandbyDifference::AclOnlyOnStandby(acl)
                 if at_source.contains(acl) && !copied.contains(acl))
         }));
@@ -399,7 +399,7 @@ fn quota_changes(
     Changes {
         to_choose: to_choose.collect(),
         others: others.into_iter().map(of_standby).collect(),
-        perhaps_taken: equal.into_iter().map(of_standby).collect(),
+        own_on_both: equal.into_iter().map(of_standby).collect(),
         ..Changes::default()
     }
 }

@@ -74,6 +74,8 @@ pub enum FailbackEvent<'a> {
     Compared(&'a Changes),
     /// The source has been changed, so that these differences are gone.
     DifferencesTaken(&'a [StandbyDifference]),
+    /// Both clusters have these ACLs and quotas, but the standby's do not follow the source.
+    NotHandedOver(&'a [StandbyDifference]),
     /// The mirror has this new address of the source.
     AddressChanged(&'a str),
     BackfillProgress(backfill::BackfillEvent<'a>),

@@ -52,7 +52,7 @@ pub(super) async fn plan<O: Operator>(
     if run.options.is_dry_run {
         plan.open_choices.append(&mut blockers);
     }
-    Box::pin(Handover::of(run, plan, &changes).check_permission(run)).await?;
+    Box::pin(Handover::of(run, &changes).check_permission(run)).await?;
     blockers.extend(Box::pin(missing_permissions(run, &plan.source, &changes)).await?);
     Ok(blockers)
 }
@@ -122,19 +122,27 @@ pub(super) async fn settle<O: Operator>(
     }
     refuse_if_any(blockers)?;
 
-    let is_due = |difference: &StandbyDifference| {
+    changes.to_choose.retain(|difference| {
         due.contains(&difference.subject()) && choices.takes(difference.subject())
-    };
-    changes.to_choose.retain(is_due);
-    changes.perhaps_taken.retain(is_due);
-    let handover = Handover::of(run, plan, &changes);
+    });
+    let handover = Handover::of(run, &changes);
     Box::pin(handover.begin(run)).await?;
     if !changes.to_choose.is_empty() {
         let taken = SourceChanges::of(changes.to_choose.iter());
         Box::pin(taken.apply::<O::Error>(&plan.source, backfill)).await?;
         run.show(FailbackEvent::DifferencesTaken(&changes.to_choose));
     }
-    Box::pin(handover.finish(run)).await?;
+    let mut unhanded = Box::pin(handover.finish(run)).await?;
+
+    // A run that only follows the source again changes it before it leaves any mark.
+    let may_be_repeated = run.scope.has_begun || plan.is_standby_unused;
+    if may_be_repeated && due == ChangeSubject::CHOOSABLE {
+        let own = changes.own_on_both.into_iter();
+        unhanded.extend(own.filter(|own| choices.takes(own.subject())));
+    }
+    if !unhanded.is_empty() {
+        run.show(FailbackEvent::NotHandedOver(&unhanded));
+    }
     Ok(())
 }
 

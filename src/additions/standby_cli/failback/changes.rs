@@ -102,6 +102,18 @@ pub fn show_taken(dialog: &Dialog, taken: &[StandbyDifference]) {
     show_by_subject(dialog, "Changed Kafka to end these differences:", taken.iter());
 }
 
+/// Prints the ACLs and quotas that both clusters have, and that do not follow Kafka.
+pub fn show_unhanded(dialog: &Dialog, own: &[StandbyDifference]) {
+    let entries = own.iter().map(|entry| {
+        let StandbyDifference::AclOnlyOnStandby(acl) = entry else { return sentence(entry) };
+        format!("The standby has {}.", summary(acl))
+    });
+    let heading = "Kafka has these ACLs and quotas too, but changing them there will not change \
+        the standby's. To make one follow Kafka, delete it on the standby after the failback, and \
+        the mirror copies it afresh:";
+    show_list(dialog, "notFollowing", heading, entries.collect(), SHOWN_MAX);
+}
+
 fn show_by_subject<'a>(
     dialog: &Dialog,
     heading: &str,

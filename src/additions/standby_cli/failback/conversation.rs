@@ -132,6 +132,7 @@ impl Operator for Conversation<'_> {
             FailbackEvent::Previewed(preview) => json::set_preview(self.dialog, preview),
             FailbackEvent::Compared(found) => changes::show(self.dialog, found, self.options),
             FailbackEvent::DifferencesTaken(taken) => changes::show_taken(self.dialog, taken),
+            FailbackEvent::NotHandedOver(own) => changes::show_unhanded(self.dialog, own),
             FailbackEvent::AddressChanged(address) => self.show_address(address),
             FailbackEvent::BackfillProgress(event) => self.progress.borrow_mut().show(event),
             FailbackEvent::Exported { records } => self.show_export(records),
