@@ -289,6 +289,11 @@ impl CommandResult {
         self.json["result"] == "refused"
     }
 
+    /// Whether a failback or a restore was refused before it could change a cluster.
+    pub fn was_refused_in_plan(&self) -> bool {
+        !self.has_succeeded() && unwrapped(&self.messages).contains("Nothing was changed.")
+    }
+
     /// The code of its first error.
     pub fn error(&self) -> &str {
         self.json["errors"][0]["code"].as_str().unwrap_or("other")

@@ -176,11 +176,12 @@ impl Moves {
 
 /// Whether the step is a failback that writes tombstones of its own, for keys that only A has.
 fn deletes_keys(event: &Event<'_>) -> bool {
-    let Some((cluster, command, _)) = event.command() else { return false };
+    let Some((cluster, command, result)) = event.command() else { return false };
     let table = |cluster| event.before.get(cluster, Partition::Table);
     let Some((ours, theirs)) = table(cluster).zip(table(cluster.source())) else { return false };
     let is_unknown = |key: &u64| ours.log.records.values().all(|record| record.key != *key);
     command.choice(ChangeSubject::Keys) == Some(BackfillCluster::Standby)
+        && !result.was_refused_in_plan()
         && theirs.log.table().keys().any(is_unknown)
 }
 

@@ -55,7 +55,8 @@ impl Promise for Permissions {
             }
             _ => {}
         }
-        if takes_acls(event) {
+        let was_refused = event.command().is_some_and(|(.., result)| result.was_refused_in_plan());
+        if takes_acls(event) && !was_refused {
             self.hand_over(event);
         }
         self.check_lockouts(event)
@@ -91,7 +92,7 @@ impl Promise for Permissions {
 
 impl Permissions {
     /// A grant that a failback has taken to Kafka is no longer the standby's own. One that both
-    /// operators have made still is, if the mirror had stopped completely.
+    /// operators have made still is.
     fn hand_over(&mut self, event: &Event<'_>) {
         let has_failed_over = event.before.on(Cluster::B).all(|(_, view)| !view.is(Mirroring));
         let on_standby = self.grants.iter().filter(|(cluster, ..)| *cluster == Cluster::B);
@@ -112,7 +113,7 @@ impl Permissions {
                 && has_failed_over
             {
                 self.grants.remove(&grant);
-            } else if !(was_on_both && has_failed_over) {
+            } else if !was_on_both {
                 self.offered.insert(grant);
             }
         }

@@ -68,8 +68,8 @@ impl Promise for TrueVerdict {
             && !meets_revived_member(cluster, result, ledger)
         {
             let may_ask = !command.has("--deletions") && has_deletions(cluster, event.before);
-            let may_keep =
-                !command.accepts_differences() && has_leftovers(cluster, event.before, ledger);
+            let may_keep = !command.accepts_differences()
+                && has_leftovers(cluster, result, event.before, ledger);
             if (may_ask && result.asks_about_deletions()) || (may_keep && result.asks_to_keep()) {
                 // The question has changed nothing, so a drain with an answer must succeed.
                 self.ready.insert(cluster);
@@ -223,7 +223,14 @@ fn meets_revived_member(cluster: Cluster, result: &CommandResult, ledger: &Ledge
 /// Whether a topic can find what no drain changes: ACLs that an operator has set where it returns,
 /// a policy that its source lacks, which even a new copy then lacks, or that only the source has
 /// deleted it.
-fn has_leftovers(cluster: Cluster, view: &Observation, ledger: &Ledger) -> bool {
+fn has_leftovers(
+    cluster: Cluster,
+    result: &CommandResult,
+    view: &Observation,
+    ledger: &Ledger,
+) -> bool {
+    let may_name_unstarted =
+        result.json.is_null() || codes_in(&result.json).contains("topics-not-started");
     let copies_acls = view.copies_acls(cluster) || view.copies_acls(cluster.source());
     view.on(cluster).any(|(partition, own)| {
         let original = view.get(cluster.source(), partition);
@@ -234,7 +241,7 @@ fn has_leftovers(cluster: Cluster, view: &Observation, ledger: &Ledger) -> bool 
         (returns && copies_acls && !ledger.has_own_acls.is_empty())
             || (returns && was_deleted && original.is_none())
             || original.is_some_and(PartitionView::lacks_policy)
-            || stays_away
+            || (stays_away && may_name_unstarted)
     })
 }
 
