@@ -147,7 +147,7 @@ impl<'a> OffsetGuard<'a> {
     ) -> GroupOffsets {
         let StoredOffsets { offsets: known, origins, .. } = stored;
         let image = self.context.host.image();
-        let rules = RewindRules::new(&image, self.context.mirror(), origins, shares);
+        let rules = RewindRules::new(self.context, &image, origins, shares);
         let changes = self.context.shared.syncs.offset_changes.lock();
 
         let due = groups.iter().filter_map(|(group, offsets)| {

@@ -92,6 +92,15 @@ impl OffsetChanges {
         self.partitions.get(&id).is_some_and(|known| known.is_first)
     }
 
+    /// When this broker last saw a commit of the group at the source, since the start.
+    pub(in crate::mirrors) fn seen_at(
+        &self,
+        id: TopicIdPartition,
+        group: &str,
+    ) -> Option<TimestampMs> {
+        Some(self.partitions.get(&id)?.groups.get(group)?.seen_at)
+    }
+
     /// Whether this broker has seen another commit of the group at the source since the start.
     pub(in crate::mirrors) fn has_changed(
         &self,

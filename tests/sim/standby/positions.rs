@@ -297,22 +297,50 @@ fn lagging_groups_that_go_on_during_the_drain_resume_at_their_next_records() {
 }
 
 #[test]
-fn reset_on_kafka_is_copied_right_after_a_swap_and_the_next_failback_keeps_it() {
+fn reset_on_kafka_is_copied_right_after_a_failback_and_the_next_one_keeps_it() {
     run(async |trip| {
         let Trip { kafka, standby, .. } = trip;
         trip.fail_over().await;
         standby.write(100..110).await;
         standby.consume("g", 103).await;
-        trip.swap("").await;
+        trip.run("failback").await;
 
         kafka.consume("g", 2).await;
-        standby.site.cluster.to_source.heal();
         sleep(SOME_SYNCS).await;
         standby.expect(&[("g", 3)]).await;
 
         trip.fail_over().await;
         assert_eq!(named_by(&trip.run("failback").await, "groups-restored"), json!([]));
         trip.expect_on_both(&[("g", 3)]).await;
+    });
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn standby_keeps_a_swapped_offset_that_kafka_forgets_and_the_next_failback_restores_it() {
+    run(async |trip| {
+        let Trip { kafka, standby, .. } = trip;
+        let forget_in_a_crash = async || {
+            trip.lose_kafka();
+            kafka.consume("g", 2).await;
+            standby.site.cluster.to_source.heal();
+            sleep(SOME_SYNCS).await;
+        };
+        trip.fail_over().await;
+        standby.write(100..110).await;
+        standby.consume("g", 103).await;
+        trip.run("failback").await;
+
+        forget_in_a_crash().await;
+        trip.fail_over().await;
+        standby.expect(&[("g", 104)]).await;
+        assert_eq!(named_by(&trip.run("failback").await, "groups-restored"), json!(["g"]));
+        trip.expect_on_both(&[("g", 104)]).await;
+
+        // Minutes later, Kafka has flushed the failback's commits.
+        sleep(Duration::from_secs(320)).await;
+        forget_in_a_crash().await;
+        standby.expect(&[("g", 3)]).await;
     });
 }
 

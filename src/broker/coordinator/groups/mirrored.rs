@@ -49,8 +49,8 @@ pub trait MirroredPartitions: StandbyMetadata + Debug + Send {
         None
     }
 
-    /// The origin of an offset that the mirror copies. Soon after a swap it counts as swapped too,
-    /// because the failback may have yet to return its group.
+    /// The origin of an offset that the mirror copies. Soon after a swap it is protected like the
+    /// swapped one, because a crash of the source could still lose both.
     fn origin_of_copy(
         &self,
         partition: TopicIdPartition,

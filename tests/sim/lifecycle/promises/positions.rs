@@ -2,6 +2,7 @@
 //! acknowledged is overwritten by the other cluster. A member gets only partitions in which it can
 //! commit, and offsets wait for nothing but records and open transactions.
 
+mod doubtful_resets;
 mod outputs;
 mod trials;
 
@@ -10,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mirror::MirroringState::{Mirroring, Paused, Stopping, Unknown};
 use protocol::error_code::ErrorCode;
 
+use self::doubtful_resets::DoubtfulResets;
 use self::outputs::Outputs;
 use self::trials::Trials;
 use super::{Pairing, Promise, Rest, Violation, is_ready, pairings};
@@ -33,6 +35,7 @@ pub struct Positions {
     answered: BTreeSet<Cluster>,
     /// Whether a failback has begun, and has been neither completed nor cancelled.
     is_failing_back: bool,
+    doubtful_resets: DoubtfulResets,
     outputs: Outputs,
     trials: Trials,
 }
@@ -61,6 +64,7 @@ impl Promise for Positions {
         self.release_claims(event);
         self.excuse_own_loss(event, ledger);
         self.trials.update(event);
+        self.doubtful_resets.update(event, ledger);
         let mut violations = Vec::new();
         if let Some((cluster, consumption)) = event.consumption() {
             self.note(event, ledger, cluster, consumption);
@@ -92,7 +96,10 @@ impl Promise for Positions {
                     continue;
                 };
                 let found = copy.position(group).map(|offset| offset.max(original.log.start));
-                if found != Some(expected.max(copy.log.start)) {
+                let is_kept = cluster == Cluster::B
+                    && found > Some(expected)
+                    && self.doubtful_resets.contains(group, partition, expected);
+                if found != Some(expected.max(copy.log.start)) && !is_kept {
                     let details = format!(
                         "{group} is at {found:?} in {partition} on {cluster}, not at {expected}"
                     );

@@ -40,11 +40,10 @@ impl GroupMachine {
     /// The offset below which only a reset on this cluster moves the group.
     pub(super) fn floor(&self, id: TopicIdPartition, current: &CommittedOffset) -> i64 {
         let origin = current.origin;
-        let is_own_progress =
-            origin.is_swapped && origin.may_be_raised && self.mirrored.has_swapped_records(id);
+        let is_swapped = origin.is_swapped && self.mirrored.has_swapped_records(id);
         let floors = [
             current.transaction_offset(id.partition.0, &*self.mirrored),
-            is_own_progress.then_some(origin.copied_offset),
+            is_swapped.then_some(origin.copied_offset),
             origin.has_local_progress.then_some(current.offset),
         ];
         floors.into_iter().flatten().max().unwrap_or(0).min(current.offset)
