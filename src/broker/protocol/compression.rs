@@ -344,7 +344,6 @@ fn corrupt(what: &'static str) -> io::Error {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -388,7 +387,6 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig {
             cases: 40,
-            rng_seed: RngSeed::Fixed(1),
             ..ProptestConfig::default()
         })]
 

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use protocol::batch::BatchBuilder;
 use protocol::ids::{Offset, TimestampMs};
 
@@ -105,7 +104,6 @@ fn brokers() -> impl Strategy<Value = Broker> {
 proptest! {
     #![proptest_config(ProptestConfig {
         cases: 2_000,
-        rng_seed: RngSeed::Fixed(1),
         failure_persistence: None,
         ..ProptestConfig::default()
     })]

@@ -107,7 +107,6 @@ fn with_token(names: &[PlainName], depth: usize, token: Option<Token>) -> &[Plai
 mod tests {
     use proptest::prelude::*;
     use proptest::sample::select;
-    use proptest::test_runner::RngSeed;
 
     use super::super::{PatternSet, compile_regex};
 
@@ -128,7 +127,6 @@ mod tests {
         #![proptest_config(ProptestConfig {
             cases: 1_000,
             failure_persistence: None,
-            rng_seed: RngSeed::Fixed(1),
             ..ProptestConfig::default()
         })]
 

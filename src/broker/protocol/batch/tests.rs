@@ -3,7 +3,6 @@
 mod vectors;
 
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use super::produced::validate_produced;
 use super::*;
@@ -455,7 +454,6 @@ fn sized(records: &[(i64, usize)], compression: Compression) -> RecordBatch {
 proptest! {
     #![proptest_config(ProptestConfig {
         cases: 100,
-        rng_seed: RngSeed::Fixed(1),
         ..ProptestConfig::default()
     })]
 

@@ -1,7 +1,6 @@
 //! Tests that batches which are appended or read together fare as they would one at a time.
 
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use protocol::control::{EndTransactionMarker, TransactionEnd};
 
 use super::*;
@@ -126,7 +125,6 @@ fn copy(config: LogConfig, appends: Vec<Bytes>) -> impl PartialEq + std::fmt::De
 proptest! {
     #![proptest_config(ProptestConfig {
         cases: 100,
-        rng_seed: RngSeed::Fixed(1),
         ..ProptestConfig::default()
     })]
 
