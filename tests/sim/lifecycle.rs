@@ -59,11 +59,26 @@ fn known_violations_still_occur() {
     assert!(fixed.is_empty(), "if these are fixed, move them to regressions.txt: {fixed:#?}");
 }
 
+/// How many histories at the end of `regressions.txt` the gate runs.
+const NEWEST_REGRESSIONS: usize = 30;
+
 #[test]
-#[ignore = "slow: a history for each fixed fault"]
-fn regressions_keep_every_promise() {
+#[ignore = "slow: a history for each recently fixed fault"]
+fn newest_regressions_keep_every_promise() {
+    let cases = cases::read("regressions.txt");
+    assert_promises_kept(cases.iter().rev().take(NEWEST_REGRESSIONS));
+}
+
+#[test]
+#[ignore = "long: a history for each fixed fault"]
+fn older_regressions_keep_every_promise() {
+    let cases = cases::read("regressions.txt");
+    assert_promises_kept(cases.iter().rev().skip(NEWEST_REGRESSIONS));
+}
+
+fn assert_promises_kept<'a>(regressions: impl Iterator<Item = &'a cases::Case>) {
     let mut failures = Vec::new();
-    for case in cases::read("regressions.txt") {
+    for case in regressions {
         for (violation, _) in runner::run(case.steps.iter(), None).violations {
             failures.push(format!(
                 "[{}] {}",

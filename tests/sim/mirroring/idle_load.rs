@@ -136,7 +136,7 @@ impl Story {
 }
 
 #[test]
-#[ignore = "slow: mirrors 500 topics"]
+#[ignore = "long: mirrors 500 topics"]
 fn idle_mirror_reads_little_but_still_holds_back_a_new_offset() {
     run(TOPICS, 1, 1, async |story| {
         let (metadata, settings, sizes) = story.reads_during(4 * INTERVAL).await;
@@ -160,7 +160,7 @@ fn idle_mirror_reads_little_but_still_holds_back_a_new_offset() {
 }
 
 #[test]
-#[ignore = "slow: mirrors 500 topics"]
+#[ignore = "long: mirrors 500 topics"]
 fn changed_settings_of_many_topics_are_copied_and_compared_within_one_sync() {
     run(TOPICS, 1, 1, async |story| {
         story
