@@ -78,10 +78,10 @@ fn offsets_of_a_thousand_groups_are_copied_about_every_second() {
     assert!((900..=1_300).contains(&delay.as_millis()), "{delay:?}");
 }
 
-/// A copy that waits for the records takes six round trips.
+/// A copy that waits for the records takes five round trips.
 #[test]
 #[ignore = "long: 1,000 groups, like the test before it"]
 fn slow_copies_take_a_tenth_of_the_time() {
     let delay = longest_delay(1, Duration::from_millis(80));
-    assert!((4_700..=5_100).contains(&delay.as_millis()), "{delay:?}");
+    assert!((3_700..=4_300).contains(&delay.as_millis()), "{delay:?}");
 }

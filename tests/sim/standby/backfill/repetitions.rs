@@ -185,10 +185,12 @@ impl Story<'_> {
             assert_eq!(values(site).await[3..], *outputs);
             assert_eq!(site.committed_by(STAYING.1, 0).await, Some(3));
         }
+        let mut offsets = Vec::new();
         for admin in [self.tool.source(), self.tool.standby().patient()] {
             let commits = admin.group(MOVING.1).committed().await.unwrap();
-            assert_eq!(commits[&partition()].offset, offset);
+            offsets.push(commits[&partition()].offset);
         }
+        assert_eq!(offsets, [offset; 2], "on Kafka and on the standby");
         for value in [11, 12] {
             assert_ne!(outputs.contains(&value), self.saved.contains(&value), "{value}");
         }
