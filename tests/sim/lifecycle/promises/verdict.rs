@@ -236,12 +236,17 @@ fn has_leftovers(
         let original = view.get(cluster.source(), partition);
         // The verdict only warns of a topic that has failed over and is not mirrored back.
         let stays_away = own.is_writable() && original.is_some_and(|other| other.is(Stopped));
+        // It also only warns of a deleted copy, even if an unrelated topic has taken its name.
+        let is_replaced = ledger.deleted_topics.contains(&(cluster, partition.topic()))
+            && own.state.is_none()
+            && !view.excludes_topic(cluster, partition)
+            && original.is_some_and(|other| other.topic_id != own.topic_id);
         let returns = ledger.was_writable.contains(&(cluster, partition));
         let was_deleted = ledger.deleted_topics.contains(&(cluster.source(), partition.topic()));
         (returns && copies_acls && !ledger.has_own_acls.is_empty())
             || (returns && was_deleted && original.is_none())
             || original.is_some_and(PartitionView::lacks_policy)
-            || (stays_away && may_name_unstarted)
+            || ((stays_away || is_replaced) && may_name_unstarted)
     })
 }
 
