@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use config::MirrorConfig;
 use mirror::problem::Problem;
-use protocol::ids::TopicIdPartition;
+use protocol::ids::{TimestampMs, TopicIdPartition};
 use raft::MetadataImage;
 
 use self::standby::rewinds::RewindRules;
@@ -98,6 +98,7 @@ pub(super) async fn permit_change(context: &MirrorContext) -> Result<ChangePermi
 pub(super) struct OffsetGuard<'a> {
     context: &'a MirrorContext,
     image_before_read: &'a MetadataImage,
+    time_before_read: TimestampMs,
     /// `None` unless clients can change the source's offsets through this cluster.
     versions: Option<LocalVersions>,
     /// The paused partitions whose logs the source has confirmed since the read.
@@ -111,7 +112,13 @@ impl<'a> OffsetGuard<'a> {
         image: &'a MetadataImage,
     ) -> OffsetGuard<'a> {
         let versions = LocalVersions::query(context, image).await;
-        OffsetGuard { context, image_before_read: image, versions, intact_pauses: BTreeSet::new() }
+        OffsetGuard {
+            context,
+            image_before_read: image,
+            time_before_read: context.host.clock.now(),
+            versions,
+            intact_pauses: BTreeSet::new(),
+        }
     }
 
     /// Marks the source's offsets with that state, which their coordinators here check too.
@@ -221,6 +228,11 @@ impl<'a> OffsetGuard<'a> {
     /// The metadata from before the read, which the coordinators compare with their own.
     pub(super) fn image_before_read(&self) -> &MetadataImage {
         self.image_before_read
+    }
+
+    /// The source had the offsets at this time or later. It may have restarted since the read.
+    pub(super) fn time_before_read(&self) -> TimestampMs {
+        self.time_before_read
     }
 }
 

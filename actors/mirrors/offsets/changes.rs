@@ -159,11 +159,11 @@ impl OffsetChanges {
         id: TopicIdPartition,
         group: &Arc<str>,
         commit: &SourceOffset,
-        now: TimestampMs,
+        seen_at: TimestampMs,
     ) {
         if let Some(known) = self.partitions.get_mut(&id) {
             let metadata = commit.metadata.as_str().into();
-            let last = LastCommit { offset: commit.offset, metadata, seen_at: now };
+            let last = LastCommit { offset: commit.offset, metadata, seen_at };
             known.groups.insert(Arc::clone(group), last);
         }
     }

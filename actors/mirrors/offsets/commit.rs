@@ -132,7 +132,7 @@ async fn commit_batch(
     let failed = send_all(context, commits, shares, committed).await;
     let failed: BTreeSet<String> = failed.into_iter().cloned().collect();
     ready.retain(|group, _| !failed.contains(group));
-    record_results(context, groups, known, &due, &ready, committed);
+    record_results(context, guard, groups, known, &due, &ready, committed);
 }
 
 /// Finds the `due` offsets in the logs here. A paused log that is not examined counts as halted.
@@ -232,6 +232,7 @@ fn remove_moved_metadata(
 /// that were `sent` without an error.
 fn record_results(
     context: &MirrorContext,
+    guard: &OffsetGuard<'_>,
     groups: &GroupOffsets,
     known: &LocalOffsets,
     due: &GroupOffsets,
@@ -239,7 +240,6 @@ fn record_results(
     committed: &mut Committed,
 ) {
     let mut changes = context.shared.syncs.offset_changes.lock();
-    let now = context.host.clock.now();
     for (group, offsets) in groups {
         let shared_name = Arc::from(group.as_str());
         let is_in_use = committed.in_use.contains(group);
@@ -252,7 +252,7 @@ fn record_results(
                     Some(here) => changes.defer(*id, group, commit.offset, *here),
                     None => changes.end_deferral(*id, group),
                 }
-                changes.record(*id, &shared_name, commit, now);
+                changes.record(*id, &shared_name, commit, guard.time_before_read());
                 if higher_here.is_some() && !is_due {
                     committed.ahead.entry(id.topic_id).or_default().insert(group.clone());
                 }
