@@ -308,7 +308,8 @@ fn force_writes_a_partly_copied_transaction_and_keeps_kafkas_offsets() {
     run(1, Case::default(), async |story| {
         story.kill_at(Moment::Before, ApiKey::Produce, "").await;
         story.repeat_on_kafka().await;
-        story.pair.standby.commit_for(MOVING.1, 0, 4).await;
+        // With this offset, the group would skip the record that only Kafka has.
+        story.pair.standby.commit_for(MOVING.1, 0, 6).await;
         story.fail_back("--offsets kafka --force").await;
         assert!(story.laptop.has_shown("each record twice"));
         story.check(&[21, 11, 12, 13], 2).await;
