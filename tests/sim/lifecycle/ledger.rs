@@ -478,7 +478,8 @@ impl Ledger {
         let Consumption { group, partition, answer, .. } = *consumption;
         let keeper = event.keeper_of(cluster, consumption);
         if answer == ErrorCode::None {
-            let is_valid = !self.forwards_unnoticed_loss(event, cluster, consumption);
+            let is_valid = !self.forwards_unnoticed_loss(event, cluster, consumption)
+                && !self.repeats_outdated_offset(event, keeper, consumption);
             self.last_commit.insert((group, partition), is_valid.then_some(keeper));
             self.has_committed.insert(cluster);
             // No commit in a copy moves a group to a cluster that forwards.
@@ -491,6 +492,23 @@ impl Ledger {
         } else if answer.is_retriable() {
             self.last_commit.insert((group, partition), None);
         }
+    }
+
+    /// Whether a commit only repeats a writable partition's offset, while the group has gone on
+    /// at another cluster. That is no work, so a move may keep the other cluster's offset.
+    fn repeats_outdated_offset(
+        &self,
+        event: &Event<'_>,
+        keeper: Cluster,
+        consumption: &Consumption,
+    ) -> bool {
+        let Consumption { group, partition, offset, .. } = *consumption;
+        let Some(&Some(last)) = self.last_commit.get(&(group, partition)) else { return false };
+        let position_on = |cluster| {
+            let view = event.before.get(cluster, partition)?;
+            view.position(group).filter(|_| view.is_writable())
+        };
+        position_on(keeper) == Some(offset) && position_on(last) > Some(offset)
     }
 
     fn note_group_moves(&mut self, event: &Event<'_>) {
