@@ -138,9 +138,15 @@ def test_list_and_describe_have_their_columns(cli, source, unique):
 
     assert cli.must("--list").splitlines() == table(
         LIST, ["columns", 1, source.cluster_id, source.bootstrap])
-    assert cli.must("--describe", "--mirror", "columns").splitlines() == table(
-        DESCRIBE, *(["columns", topic, partition, offset, offset, 0, "MIRRORING"]
-                    for partition, offset in enumerate(offsets)))
+    described = table(DESCRIBE, *(["columns", topic, partition, offset, offset, 0, "MIRRORING"]
+                                  for partition, offset in enumerate(offsets)))
+
+    def has_exact_lags():
+        assert cli.must("--describe", "--mirror", "columns").splitlines() == described
+        return True
+
+    # A lag is only a lower bound until the mirror has checked the source's in-sync replicas.
+    harness.eventually(has_exact_lags)
 
     text = cli.must("--describe", "--mirror", "columns", "--json")
     assert text.count("\n") == 1
