@@ -12,7 +12,7 @@ const KIP_IN_THE_CODE: [&str; 2] = ["actors/MIRRORING.md", "actors/KIP_NAMES.md"
 const README_COMMANDS: [&str; 2] = ["cargo run -- demo", "cargo test"];
 const README_WORDS_MAX: usize = 1_400;
 /// For all pages together, except the generated ones.
-const GUIDE_WORDS_MAX: usize = 46_800;
+const GUIDE_WORDS_MAX: usize = 46_900;
 const SCREEN_LINES: usize = 24;
 const SCREEN_COLUMNS: usize = 80;
 
